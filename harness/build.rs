@@ -11,7 +11,7 @@ const SOURCES: &[&str] =
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     link_at_fixed_address();
-    name_build();
+    emit_build_id();
 }
 
 /// Links the binary as non-PIE. Otherwise the loader applies 55,000 relocations at start-up, which
@@ -19,10 +19,11 @@ fn main() {
 ///
 /// The flag is set here because `cargo install` does not read `.cargo/config.toml`.
 fn link_at_fixed_address() {
-    let is = |name: &str, value: &str| var(name).is_ok_and(|found| found == value);
+    let env_is = |name: &str, value: &str| var(name).is_ok_and(|found| found == value);
     let is_static = var("CARGO_CFG_TARGET_FEATURE")
         .is_ok_and(|features| features.split(',').any(|feature| feature == "crt-static"));
-    if is("CARGO_CFG_TARGET_OS", "linux") && is("CARGO_CFG_TARGET_ENV", "gnu") && !is_static {
+    if env_is("CARGO_CFG_TARGET_OS", "linux") && env_is("CARGO_CFG_TARGET_ENV", "gnu") && !is_static
+    {
         println!("cargo::rustc-link-arg-bins=-no-pie");
         link_unwinder_statically();
     }
@@ -46,37 +47,39 @@ fn link_unwinder_statically() {
 
 /// Sets `SQUALL_BUILD` to the version, plus the commit in release builds. Debug builds omit the
 /// commit, because every commit would otherwise recompile this crate.
-fn name_build() {
+fn emit_build_id() {
     let release = var("CARGO_PKG_VERSION").expect("cargo says it");
     let is_optimised = var("PROFILE").is_ok_and(|profile| profile == "release");
-    let commit = if is_optimised { commit() } else { None };
+    let commit = if is_optimised { git_commit_id() } else { None };
     let build = commit.map_or_else(|| release.clone(), |commit| format!("{release}+{commit}"));
     println!("cargo::rustc-env=SQUALL_BUILD={build}");
 }
 
 /// Returns the 12-digit commit hash, with `.changed` appended if the sources are modified. Returns
 /// `None` outside a git repository that tracks this file.
-fn commit() -> Option<String> {
-    git(&["ls-files", "--error-unmatch", "build.rs"])?;
-    let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
-    let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
-    let places = [Some("HEAD".into()), branch, Some("packed-refs".into())];
-    let places =
-        places.into_iter().flatten().filter_map(|name| git(&["rev-parse", "--git-path", &name]));
-    for place in places.chain(SOURCES.iter().map(|source| (*source).to_owned())) {
+fn git_commit_id() -> Option<String> {
+    run_git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    let commit = run_git(&["rev-parse", "--short=12", "HEAD"])?;
+    let branch = run_git(&["symbolic-ref", "--quiet", "HEAD"]);
+    let git_files = [Some("HEAD".into()), branch, Some("packed-refs".into())];
+    let git_files = git_files
+        .into_iter()
+        .flatten()
+        .filter_map(|name| run_git(&["rev-parse", "--git-path", &name]));
+    for path in git_files.chain(SOURCES.iter().map(|source| (*source).to_owned())) {
         // Cargo would rerun the script on every build if a watched file were missing.
-        if Path::new(&place).exists() {
-            println!("cargo::rerun-if-changed={place}");
+        if Path::new(&path).exists() {
+            println!("cargo::rerun-if-changed={path}");
         }
     }
     let mut status = vec!["status", "--porcelain", "--untracked-files=no", "--"];
     status.extend(SOURCES);
-    let is_changed = git(&status).is_none_or(|changes| !changes.is_empty());
+    let is_changed = run_git(&status).is_none_or(|changes| !changes.is_empty());
     Some(if is_changed { format!("{commit}.changed") } else { commit })
 }
 
-fn git(words: &[&str]) -> Option<String> {
-    let said =
-        Command::new("git").args(words).output().ok().filter(|said| said.status.success())?;
-    Some(String::from_utf8(said.stdout).ok()?.trim().to_owned())
+fn run_git(args: &[&str]) -> Option<String> {
+    let output =
+        Command::new("git").args(args).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }

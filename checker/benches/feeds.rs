@@ -13,8 +13,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
 
-use squall_checker::formats::{ReadOptions, understand};
-use squall_checker::judge::{Judging, Traces, judge_interpretations};
+use squall_checker::check::{AvailableTraces, CheckOptions, check_interpretations};
+use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::verdict::Verdict;
 
 const OPERATIONS: u64 = 1_000_000;
@@ -26,20 +26,20 @@ const ROUNDS: usize = 5;
 const GOAL: f64 = 2.5;
 
 /// Argument that makes a child process check the history file named in the next argument.
-const JUDGE: &str = "judge-history";
+const CHECK_TASK: &str = "judge-history";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
     if let [task, path] = &env::args().skip(1).collect::<Vec<_>>()[..]
-        && task == JUDGE
+        && task == CHECK_TASK
     {
-        return judge(Path::new(path));
+        return check_file(Path::new(path));
     }
-    let folder = env::temp_dir().join(format!("squall-feeds-{}", std::process::id()));
-    fs::create_dir_all(&folder)?;
-    let best_ms = measure(&folder);
-    fs::remove_dir_all(&folder)?;
+    let dir = env::temp_dir().join(format!("squall-feeds-{}", std::process::id()));
+    fs::create_dir_all(&dir)?;
+    let best_ms = measure(&dir);
+    fs::remove_dir_all(&dir)?;
     let [registers_ms, feed_ms] = best_ms?;
     let ratio = feed_ms / registers_ms;
     let missed = if ratio > GOAL { ": missed" } else { "" };
@@ -51,29 +51,30 @@ fn main() -> Result<()> {
 }
 
 /// Returns the best times of the register history and the feed history, in milliseconds.
-fn measure(folder: &Path) -> Result<[f64; 2]> {
-    let paths = ["registers.jsonl", "feed.jsonl"].map(|name| folder.join(name));
+fn measure(dir: &Path) -> Result<[f64; 2]> {
+    let paths = ["registers.jsonl", "feed.jsonl"].map(|name| dir.join(name));
     write_history(&paths[0], false)?;
     write_history(&paths[1], true)?;
     let mut best_ms = [f64::INFINITY; 2];
     for _ in 0..ROUNDS {
         for (path, best_ms) in paths.iter().zip(&mut best_ms) {
-            let begun = Instant::now();
-            if !Command::new(env::current_exe()?).arg(JUDGE).arg(path).status()?.success() {
+            let started = Instant::now();
+            if !Command::new(env::current_exe()?).arg(CHECK_TASK).arg(path).status()?.success() {
                 return Err(format!("`{}` was not judged valid", path.display()).into());
             }
-            *best_ms = best_ms.min(begun.elapsed().as_secs_f64() * 1e3);
+            *best_ms = best_ms.min(started.elapsed().as_secs_f64() * 1e3);
         }
     }
     Ok(best_ms)
 }
 
-fn judge(path: &Path) -> Result<()> {
-    let all = understand(File::open(path)?, &ReadOptions::default(), None)?.interpretations;
-    let judgement = judge_interpretations(&all, Traces::Missing, &Judging::default());
-    match judgement.verdict {
+fn check_file(path: &Path) -> Result<()> {
+    let all =
+        read_interpretations(File::open(path)?, &ReadOptions::default(), None)?.interpretations;
+    let result = check_interpretations(&all, AvailableTraces::Missing, &CheckOptions::default());
+    match result.verdict {
         Verdict::Valid => Ok(()),
-        _ => Err(format!("{:?}", judgement.findings).into()),
+        _ => Err(format!("{:?}", result.findings).into()),
     }
 }
 
@@ -87,7 +88,7 @@ fn write_history(path: &Path, has_feed: bool) -> Result<()> {
         writeln!(out, r#"{{"time":2,{feed},"opened":{{"revision":0}}}}"#)?;
     }
     let is_read = |number: u64| !has_feed && number % 2 == 1 && number > 2 * KEYS;
-    let about = |number: u64| {
+    let fields = |number: u64| {
         let f = if is_read(number) { "read" } else { "write" };
         format!(r#""process":{},"f":"{f}","key":"k{}""#, number % CLIENTS, number % KEYS)
     };
@@ -95,7 +96,7 @@ fn write_history(path: &Path, has_feed: bool) -> Result<()> {
         let time = step * 1_000;
         if let Some(number) = step.checked_sub(CLIENTS).filter(|number| *number > 0) {
             let value = if is_read(number) { number - KEYS } else { number };
-            writeln!(out, r#"{{"time":{time},"type":"ok",{},"value":{value}}}"#, about(number))?;
+            writeln!(out, r#"{{"time":{time},"type":"ok",{},"value":{value}}}"#, fields(number))?;
             if has_feed {
                 let event =
                     format!(r#""key":"k{}","value":{value},"revision":{number}"#, number % KEYS);
@@ -108,7 +109,7 @@ fn write_history(path: &Path, has_feed: bool) -> Result<()> {
                 out,
                 r#"{{"time":{},"type":"invoke",{},"value":{value}}}"#,
                 time + 2,
-                about(step)
+                fields(step)
             )?;
         }
     }

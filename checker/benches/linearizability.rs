@@ -9,13 +9,13 @@ use divan::Bencher;
 use divan::counter::ItemsCount;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use squall_checker::formats::{self, Chunking, ReadOptions};
+use squall_checker::formats::{self, ChunkOptions, ReadOptions};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::event::EventType;
 use squall_checker::history::write::{LineValue, OperationLine, write_operation};
-use squall_checker::linearizability::{Witness, check, first_violation};
-use squall_checker::staleness::{Registers, atomicity, gaps, stale_reads};
+use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
+use squall_checker::staleness::{KeyRegisters, atomicity, delta_gamma, stale_reads};
 use squall_checker::verdict::Verdict;
 
 fn main() {
@@ -26,7 +26,7 @@ const OPERATIONS: usize = 1_000_000;
 
 /// Parameters of a generated history.
 #[derive(Debug, Clone, Copy)]
-struct Shape {
+struct BenchShape {
     clients: usize,
     keys: usize,
     unknown_percent: u32,
@@ -34,9 +34,9 @@ struct Shape {
     stale: bool,
 }
 
-impl std::fmt::Display for Shape {
+impl std::fmt::Display for BenchShape {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Shape { clients, keys, unknown_percent, stale } = self;
+        let BenchShape { clients, keys, unknown_percent, stale } = self;
         write!(
             f,
             "{clients} clients, {keys} keys, {unknown_percent} % unknown, {}",
@@ -45,40 +45,40 @@ impl std::fmt::Display for Shape {
     }
 }
 
-const SHAPES: [Shape; 4] = [
-    Shape { clients: 50, keys: 1, unknown_percent: 0, stale: false },
-    Shape { clients: 50, keys: 1, unknown_percent: 1, stale: true },
-    Shape { clients: 5, keys: 10, unknown_percent: 1, stale: false },
-    Shape { clients: 50, keys: 1_000, unknown_percent: 1, stale: false },
+const SHAPES: [BenchShape; 4] = [
+    BenchShape { clients: 50, keys: 1, unknown_percent: 0, stale: false },
+    BenchShape { clients: 50, keys: 1, unknown_percent: 1, stale: true },
+    BenchShape { clients: 5, keys: 10, unknown_percent: 1, stale: false },
+    BenchShape { clients: 50, keys: 1_000, unknown_percent: 1, stale: false },
 ];
 
 /// Generates a history as JSON lines. Each client runs a closed loop, and each operation takes
 /// effect when it completes.
-fn lines(shape: Shape) -> Vec<u8> {
-    let mut chance = ChaCha8Rng::seed_from_u64(7);
+fn generate_lines(shape: BenchShape) -> Vec<u8> {
+    let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut out = Vec::with_capacity(OPERATIONS * 220);
     let key_names: Vec<String> = (0..shape.keys).map(|key| format!("k{key}")).collect();
     let node_names: Vec<String> = (1..6).map(|node| format!("n{node}")).collect();
     let mut written: Vec<Vec<i64>> = vec![Vec::new(); shape.keys];
     let mut process: Vec<u64> = (0..shape.clients as u64).collect();
     // Each client's pending operation: its key and, for a write, its value.
-    let mut doing: Vec<Option<(usize, Option<i64>)>> = vec![None; shape.clients];
+    let mut pending: Vec<Option<(usize, Option<i64>)>> = vec![None; shape.clients];
     let mut next: BinaryHeap<Reverse<(u64, usize)>> =
         (0..shape.clients).map(|client| Reverse((client as u64 * 1_000, client))).collect();
     let (mut index, mut begun, mut planted) = (0, 0, false);
     while let Some(Reverse((time_ns, client))) = next.pop() {
-        let (kind, key, argument) = match doing[client].take() {
+        let (kind, key, argument) = match pending[client].take() {
             None if begun == OPERATIONS => continue,
             None => {
                 begun += 1;
                 let (key, argument) = (
-                    chance.random_range(0..shape.keys),
-                    chance.random_ratio(1, 2).then_some(begun as i64),
+                    rng.random_range(0..shape.keys),
+                    rng.random_ratio(1, 2).then_some(begun as i64),
                 );
-                doing[client] = Some((key, argument));
+                pending[client] = Some((key, argument));
                 (EventType::Invoke, key, argument)
             }
-            Some((key, argument)) if chance.random_ratio(shape.unknown_percent, 100) => {
+            Some((key, argument)) if rng.random_ratio(shape.unknown_percent, 100) => {
                 (EventType::Info, key, argument)
             }
             Some((key, argument)) => {
@@ -111,21 +111,24 @@ fn lines(shape: Shape) -> Vec<u8> {
         if kind == EventType::Info {
             process[client] += shape.clients as u64;
         }
-        next.push(Reverse((time_ns + chance.random_range(100_000..2_000_000), client)));
+        next.push(Reverse((time_ns + rng.random_range(100_000..2_000_000), client)));
     }
     out
 }
 
-fn judge(history: &History, shape: Shape) {
+fn check_and_assert_verdict(history: &History, shape: BenchShape) {
     let results = check(history);
     let expected = if shape.stale { Verdict::Invalid } else { Verdict::Valid };
     assert_eq!(Verdict::merge(results.iter().map(|result| result.verdict)), expected);
-    black_box(first_violation(&results).and_then(|result| Witness::of(history, result)));
+    black_box(
+        first_violation(&results)
+            .and_then(|result| LinearizabilityWitness::from_key_result(history, result)),
+    );
 }
 
 #[divan::bench(args = SHAPES, sample_count = 3)]
-fn read(bencher: Bencher<'_, '_>, shape: Shape) {
-    let lines = lines(shape);
+fn read(bencher: Bencher<'_, '_>, shape: BenchShape) {
+    let lines = generate_lines(shape);
     bencher
         .counter(ItemsCount::new(OPERATIONS))
         .bench(|| History::read(lines.as_slice()).expect("the lines are ours"));
@@ -133,18 +136,18 @@ fn read(bencher: Bencher<'_, '_>, shape: Shape) {
 
 /// Reads the history on two threads, as `squall check` does.
 #[divan::bench(args = SHAPES, sample_count = 3)]
-fn read_on_two_threads(bencher: Bencher<'_, '_>, shape: Shape) {
-    let lines = lines(shape);
+fn read_on_two_threads(bencher: Bencher<'_, '_>, shape: BenchShape) {
+    let lines = generate_lines(shape);
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
-        History::read_chunked(lines.as_slice(), Chunking::on_threads(2))
+        History::read_chunked(lines.as_slice(), ChunkOptions::with_threads(2))
             .expect("the lines are ours")
     });
 }
 
 /// Reads the history in the binary format. Goal: five times faster than JSON lines.
 #[divan::bench(args = SHAPES, sample_count = 3)]
-fn read_binary(bencher: Bencher<'_, '_>, shape: Shape) {
-    let history = History::read(lines(shape).as_slice()).expect("the lines are ours");
+fn read_binary(bencher: Bencher<'_, '_>, shape: BenchShape) {
+    let history = History::read(generate_lines(shape).as_slice()).expect("the lines are ours");
     let mut bytes = Vec::new();
     write_binary(&history, &mut bytes).expect("a vector takes every byte");
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
@@ -153,26 +156,31 @@ fn read_binary(bencher: Bencher<'_, '_>, shape: Shape) {
 }
 
 #[divan::bench(args = SHAPES, sample_count = 3)]
-fn check_only(bencher: Bencher<'_, '_>, shape: Shape) {
-    let history = History::read(lines(shape).as_slice()).expect("the lines are ours");
-    bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| judge(&history, shape));
+fn check_only(bencher: Bencher<'_, '_>, shape: BenchShape) {
+    let history = History::read(generate_lines(shape).as_slice()).expect("the lines are ours");
+    bencher
+        .counter(ItemsCount::new(OPERATIONS))
+        .bench(|| check_and_assert_verdict(&history, shape));
 }
 
 #[divan::bench(args = SHAPES, sample_count = 3)]
-fn read_and_check(bencher: Bencher<'_, '_>, shape: Shape) {
-    let lines = lines(shape);
-    bencher
-        .counter(ItemsCount::new(OPERATIONS))
-        .bench(|| judge(&History::read(lines.as_slice()).expect("the lines are ours"), shape));
+fn read_and_check(bencher: Bencher<'_, '_>, shape: BenchShape) {
+    let lines = generate_lines(shape);
+    bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
+        check_and_assert_verdict(
+            &History::read(lines.as_slice()).expect("the lines are ours"),
+            shape,
+        )
+    });
 }
 
 /// Computes Δ, Γ, k-staleness and k-atomicity. Goal: 2 s.
 #[divan::bench(args = SHAPES, sample_count = 3)]
-fn staleness(bencher: Bencher<'_, '_>, shape: Shape) {
-    let history = History::read(lines(shape).as_slice()).expect("the lines are ours");
+fn staleness(bencher: Bencher<'_, '_>, shape: BenchShape) {
+    let history = History::read(generate_lines(shape).as_slice()).expect("the lines are ours");
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
-        let registers = Registers::of(&history);
-        black_box((stale_reads(&registers), gaps(&registers), atomicity(&registers)))
+        let registers = KeyRegisters::new(&history);
+        black_box((stale_reads(&registers), delta_gamma(&registers), atomicity(&registers)))
     });
 }
 
@@ -182,8 +190,8 @@ fn staleness(bencher: Bencher<'_, '_>, shape: Shape) {
 fn staleness_of_a_weak_store(bencher: Bencher<'_, '_>) {
     let history = weak_history();
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
-        let registers = Registers::of(&history);
-        let found = (stale_reads(&registers), gaps(&registers), atomicity(&registers));
+        let registers = KeyRegisters::new(&history);
+        let found = (stale_reads(&registers), delta_gamma(&registers), atomicity(&registers));
         assert!(found.0.stale > OPERATIONS as u64 / 50, "{}", found.0.stale);
         found
     });
@@ -192,18 +200,18 @@ fn staleness_of_a_weak_store(bencher: Bencher<'_, '_>) {
 /// Generates a history of 50 clients on ten keys in which one read in ten is 50 to 54 writes
 /// behind.
 fn weak_history() -> History {
-    let mut chance = ChaCha8Rng::seed_from_u64(9);
+    let mut rng = ChaCha8Rng::seed_from_u64(9);
     let mut events = Vec::with_capacity(2 * OPERATIONS);
     let mut written = vec![vec![0]; 10];
-    for place in 0..OPERATIONS {
-        let (client, key) = (place % 50, chance.random_range(0..10_usize));
-        let begin_ns = (place / 50 * 1_000_000 + client * 1_000) as u64;
-        let end_ns = begin_ns + chance.random_range(100_000..900_000);
-        let value = if chance.random_ratio(1, 2) {
-            written[key].push(place);
-            (place, true)
+    for number in 0..OPERATIONS {
+        let (client, key) = (number % 50, rng.random_range(0..10_usize));
+        let begin_ns = (number / 50 * 1_000_000 + client * 1_000) as u64;
+        let end_ns = begin_ns + rng.random_range(100_000..900_000);
+        let value = if rng.random_ratio(1, 2) {
+            written[key].push(number);
+            (number, true)
         } else {
-            let back = if chance.random_ratio(1, 10) { chance.random_range(50..55) } else { 0 };
+            let back = if rng.random_ratio(1, 10) { rng.random_range(50..55) } else { 0 };
             (written[key].iter().nth_back(back).copied().unwrap_or(0), false)
         };
         events.push((begin_ns, client, key, value, EventType::Invoke));

@@ -6,46 +6,50 @@
 
 /// Returns `text` with every control, bidirectional and zero-width character escaped as `\u{…}`.
 /// Text longer than `chars_max` characters is truncated with `…`.
-pub fn visible(text: &str, chars_max: usize) -> String {
-    let mut shown = String::with_capacity(text.len().min(chars_max));
+pub fn printable(text: &str, chars_max: usize) -> String {
+    let mut escaped = String::with_capacity(text.len().min(chars_max));
     for (count, character) in text.chars().enumerate() {
         if count == chars_max {
-            shown.push('…');
+            escaped.push('…');
             break;
         }
-        if is_hidden(character) {
-            shown.extend(character.escape_unicode());
+        if needs_escaping(character) {
+            escaped.extend(character.escape_unicode());
         } else {
-            shown.push(character);
+            escaped.push(character);
         }
     }
-    shown
+    escaped
 }
 
 /// Returns whether `character` is a control character or invisible: a line or paragraph separator,
 /// a zero-width or bidirectional mark, or a Unicode tag.
-fn is_hidden(character: char) -> bool {
+fn needs_escaping(character: char) -> bool {
     character.is_control()
         || matches!(character,
             '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
             | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::printable as visible;
+
 #[cfg(test)]
 mod tests {
-    use super::visible;
+    use super::printable;
 
     #[test]
-    fn spells_out_what_a_terminal_would_obey() {
-        assert_eq!(visible("k1", 10), "k1");
-        assert_eq!(visible("a\u{1b}[31mb\n\u{9b}", 99), r"a\u{1b}[31mb\u{a}\u{9b}");
-        assert_eq!(visible("x\u{202e}y\u{200b}", 99), r"x\u{202e}y\u{200b}");
-        assert_eq!(visible("Zürich 東京", 99), "Zürich 東京");
+    fn escapes_control_and_invisible_characters() {
+        assert_eq!(printable("k1", 10), "k1");
+        assert_eq!(printable("a\u{1b}[31mb\n\u{9b}", 99), r"a\u{1b}[31mb\u{a}\u{9b}");
+        assert_eq!(printable("x\u{202e}y\u{200b}", 99), r"x\u{202e}y\u{200b}");
+        assert_eq!(printable("Zürich 東京", 99), "Zürich 東京");
     }
 
     #[test]
-    fn cuts_what_is_too_long() {
-        assert_eq!(visible("abc", 3), "abc");
-        assert_eq!(visible("abcd", 3), "abc…");
+    fn truncates_long_text() {
+        assert_eq!(printable("abc", 3), "abc");
+        assert_eq!(printable("abcd", 3), "abc…");
     }
 }

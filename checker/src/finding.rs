@@ -8,7 +8,7 @@ use crate::verdict::Verdict;
 /// The kind of guarantee that a violation breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Class {
+pub enum ViolationClass {
     /// Something happened that must never happen.
     Safety,
     /// Something that must happen did not happen within its time bound.
@@ -17,13 +17,13 @@ pub enum Class {
     Crash,
 }
 
-impl Class {
+impl ViolationClass {
     /// Returns the lower-case name used in reports.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
-            Class::Safety => "safety",
-            Class::Liveness => "liveness",
-            Class::Crash => "crash",
+            ViolationClass::Safety => "safety",
+            ViolationClass::Liveness => "liveness",
+            ViolationClass::Crash => "crash",
         }
     }
 }
@@ -38,7 +38,7 @@ pub struct RuleFinding {
     pub verdict: Verdict,
     /// The kind of violation; only set with [`Verdict::Invalid`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub class: Option<Class>,
+    pub class: Option<ViolationClass>,
     /// One sentence, lower case, without a full stop.
     pub message: String,
     /// Minimal supporting evidence, one fact per line.
@@ -63,7 +63,7 @@ impl RuleFinding {
     }
 
     /// Creates a [`Verdict::Invalid`] finding of the given class.
-    pub fn broken(rule: &str, class: Class, message: impl Into<String>) -> RuleFinding {
+    pub fn violation(rule: &str, class: ViolationClass, message: impl Into<String>) -> RuleFinding {
         RuleFinding { class: Some(class), ..RuleFinding::new(rule, Verdict::Invalid, message) }
     }
 
@@ -75,9 +75,10 @@ impl RuleFinding {
 }
 
 /// Prefix of the evidence line that tells the user how to fix a `VACUOUS` finding.
-pub const REMEDY: &str = "remedy: ";
+pub const REMEDY_PREFIX: &str = "remedy: ";
 
 /// Creates a `VACUOUS` finding with its remedy as evidence.
-pub(crate) fn vacuous(rule: &str, message: &str, remedy: &str) -> RuleFinding {
-    RuleFinding::new(rule, Verdict::Vacuous, message).with_evidence([format!("{REMEDY}{remedy}")])
+pub(crate) fn vacuous_finding(rule: &str, message: &str, remedy: &str) -> RuleFinding {
+    RuleFinding::new(rule, Verdict::Vacuous, message)
+        .with_evidence([format!("{REMEDY_PREFIX}{remedy}")])
 }

@@ -19,13 +19,14 @@
 //! history, and a saved file is therefore checked exactly like a live run.
 #![forbid(unsafe_code)]
 
+pub mod check;
+mod compat;
 pub mod escape;
 mod feeds;
 mod finding;
 pub mod formats;
 pub mod history;
 pub mod invariants;
-pub mod judge;
 pub mod linearizability;
 pub mod model;
 mod model_detection;
@@ -39,3 +40,7 @@ pub mod staleness;
 pub mod trace;
 pub mod transactions;
 pub mod verdict;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::check as judge;

@@ -17,7 +17,7 @@ use std::thread;
 use crate::sorting::LightSort as _;
 
 /// Number of operations below which processing them is faster than spawning a thread.
-const FEW_OPERATIONS: usize = 4_000;
+const PARALLEL_OPERATIONS_MIN: usize = 4_000;
 
 /// Number of buffers in a [`pipeline`]: one for each end, and one in transit.
 const BUFFERS: usize = 3;
@@ -37,13 +37,13 @@ pub fn map<T: Sync, R: Send>(
     work: impl Fn(&T) -> R + Sync,
 ) -> Vec<R> {
     let mut order: Vec<usize> = (0..items.len()).collect();
-    order.light_sort_by_key(|&place| std::cmp::Reverse(weight(&items[place])));
+    order.light_sort_by_key(|&index| std::cmp::Reverse(weight(&items[index])));
     let next = AtomicUsize::new(0);
     let work_until_done = || {
         let mut done = Vec::new();
         // Relaxed ordering suffices: the items were written before the threads were spawned.
-        while let Some(&place) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
-            done.push((place, work(&items[place])));
+        while let Some(&index) = order.get(next.fetch_add(1, Ordering::Relaxed)) {
+            done.push((index, work(&items[index])));
         }
         done
     };
@@ -57,20 +57,20 @@ pub fn map<T: Sync, R: Send>(
         }
         done
     });
-    done.light_sort_by_key(|&(place, _)| place);
+    done.light_sort_by_key(|&(index, _)| index);
     done.into_iter().map(|(_, result)| result).collect()
 }
 
 /// Returns the number of threads worth using for this many operations: 1 for a short history.
-pub fn worth(threads: usize, operations: usize) -> usize {
-    if operations < FEW_OPERATIONS { 1 } else { threads }
+pub fn effective_threads(threads: usize, operations: usize) -> usize {
+    if operations < PARALLEL_OPERATIONS_MIN { 1 } else { threads }
 }
 
 /// Runs two independent closures, in parallel if `threads` is at least 2, and returns both results.
 ///
 /// # Panics
 /// Propagates a panic of either closure.
-pub fn both<A, B: Send>(
+pub fn join<A, B: Send>(
     threads: usize,
     one: impl FnOnce() -> A,
     other: impl FnOnce() -> B + Send,
@@ -80,16 +80,16 @@ pub fn both<A, B: Send>(
         return (one, other());
     }
     let other = Mutex::new(Some(other));
-    let take = || {
+    let run_other = || {
         let other = other.lock().unwrap_or_else(PoisonError::into_inner).take();
         other.expect("it is taken by the other thread, or here if there is none")()
     };
     thread::scope(|scope| {
-        let spawned = thread::Builder::new().spawn_scoped(scope, take);
+        let spawned = thread::Builder::new().spawn_scoped(scope, run_other);
         let one = one();
         let other = match spawned {
             Ok(other) => other.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            Err(_) => take(),
+            Err(_) => run_other(),
         };
         (one, other)
     })
@@ -104,13 +104,13 @@ pub fn both<A, B: Send>(
 ///
 /// # Panics
 /// Propagates a panic of either closure.
-pub fn relay<T: Default + Send, E: Send>(
+pub fn pipeline<T: Default + Send, E: Send>(
     threads: usize,
     mut fill: impl FnMut(&mut T) -> Result<bool, E> + Send,
-    mut take: impl FnMut(&mut T),
+    mut consume: impl FnMut(&mut T),
 ) -> Result<(), E> {
     if threads < 2 {
-        return relay_alone(&mut fill, &mut take);
+        return pipeline_sequential(&mut fill, &mut consume);
     }
     let fill = Mutex::new(fill);
     let fill = &fill;
@@ -133,10 +133,10 @@ pub fn relay<T: Default + Send, E: Send>(
         });
         let Ok(filler) = filler else {
             let mut fill = fill.lock().unwrap_or_else(PoisonError::into_inner);
-            return relay_alone(&mut *fill, &mut take);
+            return pipeline_sequential(&mut *fill, &mut consume);
         };
         for mut buffer in filled {
-            take(&mut buffer);
+            consume(&mut buffer);
             // The send fails only if the producer has finished and needs no more buffers.
             let _ = empty.send(buffer);
         }
@@ -144,16 +144,20 @@ pub fn relay<T: Default + Send, E: Send>(
     })
 }
 
-fn relay_alone<T: Default, E>(
+fn pipeline_sequential<T: Default, E>(
     fill: &mut dyn FnMut(&mut T) -> Result<bool, E>,
-    take: &mut dyn FnMut(&mut T),
+    consume: &mut dyn FnMut(&mut T),
 ) -> Result<(), E> {
     let mut buffer = T::default();
     while fill(&mut buffer)? {
-        take(&mut buffer);
+        consume(&mut buffer);
     }
     Ok(())
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{effective_threads as worth, join as both, pipeline as relay};
 
 #[cfg(test)]
 mod tests {
@@ -163,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_stand_in_the_items_order_whatever_the_threads() {
+    fn results_keep_item_order_for_any_thread_count() {
         let items: Vec<u64> = (0..200).map(|item| item * 7919 % 211).collect();
         let expected: Vec<u64> = items.iter().map(|item| item * item).collect();
         for threads in [0, 1, 2, 7, 500] {
@@ -173,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heaviest_item_is_begun_first_and_equals_in_their_order() {
+    fn heaviest_item_starts_first_and_ties_keep_order() {
         let begun = Mutex::new(Vec::new());
         let items = [("a", 1), ("b", 3), ("c", 2), ("d", 3)];
         map(&items, 1, |item| item.1, |item| begun.lock().unwrap().push(item.0));
@@ -194,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn both_are_done_whatever_the_threads() {
+    fn join_runs_both_closures_for_any_thread_count() {
         for threads in [0, 1, 2, 7] {
-            assert_eq!(both(threads, || "one", || 2), ("one", 2));
+            assert_eq!(join(threads, || "one", || 2), ("one", 2));
             let caught = std::panic::catch_unwind(|| {
-                both(threads, || 1, || assert_eq!(threads, 9, "the other"))
+                join(threads, || 1, || assert_eq!(threads, 9, "the other"))
             });
             assert!(
                 caught
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_filled_is_used_in_order_whatever_the_threads() {
+    fn pipeline_consumes_buffers_in_order() {
         for threads in [0, 1, 2, 7] {
             for (end, expected) in [(Ok(false), Ok(())), (Err("broken"), Err("broken"))] {
                 let mut numbers = 0..100;
@@ -220,7 +224,7 @@ mod tests {
                     if buffer.is_empty() { end } else { Ok(true) }
                 };
                 let mut used = Vec::new();
-                let ended = relay(threads, fill, |buffer: &mut Vec<u32>| used.append(buffer));
+                let ended = pipeline(threads, fill, |buffer: &mut Vec<u32>| used.append(buffer));
                 assert_eq!(ended, expected);
                 assert_eq!(used, (0..100).collect::<Vec<u32>>());
             }
@@ -228,13 +232,13 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_at_either_end_of_a_relay_is_the_callers() {
+    fn pipeline_propagates_panics_from_either_end() {
         let message = |relayed: std::thread::Result<Result<(), ()>>| {
             relayed.unwrap_err().downcast_ref::<&str>().copied()
         };
         for threads in [1, 2] {
             let fill = |_: &mut u8| -> Result<bool, ()> { panic!("the filler") };
-            let relayed = std::panic::catch_unwind(|| relay(threads, fill, |_: &mut u8| ()));
+            let relayed = std::panic::catch_unwind(|| pipeline(threads, fill, |_: &mut u8| ()));
             assert_eq!(message(relayed), Some("the filler"));
             // A consumer panic must propagate however many buffers were filled.
             for n_filled in 0..5 {
@@ -248,7 +252,7 @@ mod tests {
                     panic!("the taker")
                 };
                 let relayed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-                    relay(threads, fill, late)
+                    pipeline(threads, fill, late)
                 }));
                 assert_eq!(relayed.is_err(), n_filled > 0);
             }
@@ -256,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_of_the_work_is_the_callers() {
+    fn map_propagates_panics() {
         for threads in [1, 2, 7] {
             let caught = std::panic::catch_unwind(|| {
                 map(&[1, 2, 3, 4], threads, |_| 0, |&item| assert!(item != 3, "item three"))

@@ -8,58 +8,61 @@ use serde_json::value::RawValue;
 
 /// Byte range of a string within the buffer that it was parsed from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Span {
-    begin: u32,
+pub(crate) struct ByteSpan {
+    start: u32,
     length: u32,
 }
 
-impl Span {
+impl ByteSpan {
     /// Returns the span `start..end`, or `None` past 4 GiB, which no piece of a file reaches.
     #[inline]
-    fn new(begin: usize, end: usize) -> Option<Span> {
-        Some(Span { begin: u32::try_from(begin).ok()?, length: u32::try_from(end - begin).ok()? })
+    fn new(start: usize, end: usize) -> Option<ByteSpan> {
+        Some(ByteSpan {
+            start: u32::try_from(start).ok()?,
+            length: u32::try_from(end - start).ok()?,
+        })
     }
 
     /// Returns the bytes that the span covers.
     #[inline]
-    pub(crate) fn of(self, bytes: &[u8]) -> &[u8] {
-        &bytes[self.begin as usize..][..self.length as usize]
+    pub(crate) fn slice(self, bytes: &[u8]) -> &[u8] {
+        &bytes[self.start as usize..][..self.length as usize]
     }
 
     /// Returns the substring that the span covers, without validating UTF-8 again.
     #[inline]
-    pub(crate) fn of_text(self, text: &str) -> &str {
-        &text[self.begin as usize..][..self.length as usize]
+    pub(crate) fn slice_str(self, text: &str) -> &str {
+        &text[self.start as usize..][..self.length as usize]
     }
 
     /// Returns the covered bytes as a string. The cursor has validated them as UTF-8.
     #[inline]
-    pub(crate) fn text(self, bytes: &[u8]) -> &str {
-        std::str::from_utf8(self.of(bytes)).expect("the cursor looked at it")
+    pub(crate) fn decode_str(self, bytes: &[u8]) -> &str {
+        std::str::from_utf8(self.slice(bytes)).expect("the cursor looked at it")
     }
 }
 
 /// A parse position in a byte buffer. Every parsing method returns `None` on unexpected input.
-pub(crate) struct Cursor<'a> {
-    all: &'a [u8],
+pub(crate) struct ByteCursor<'a> {
+    buffer: &'a [u8],
     rest: &'a [u8],
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> ByteCursor<'a> {
     #[inline]
-    pub(crate) fn new(all: &'a [u8], begin: usize) -> Cursor<'a> {
-        Cursor { all, rest: &all[begin..] }
+    pub(crate) fn new(buffer: &'a [u8], start: usize) -> ByteCursor<'a> {
+        ByteCursor { buffer, rest: &buffer[start..] }
     }
 
     /// Returns the current byte offset in the buffer.
     #[inline]
-    pub(crate) fn place(&self) -> usize {
-        self.all.len() - self.rest.len()
+    pub(crate) fn position(&self) -> usize {
+        self.buffer.len() - self.rest.len()
     }
 
     #[inline]
-    pub(crate) fn go_back_to(&mut self, place: usize) {
-        self.rest = &self.all[place..];
+    pub(crate) fn rewind_to(&mut self, position: usize) {
+        self.rest = &self.buffer[position..];
     }
 
     #[inline]
@@ -97,7 +100,7 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline]
-    pub(crate) fn literal<const N: usize>(&mut self, expected: &[u8; N]) -> Option<()> {
+    pub(crate) fn eat<const N: usize>(&mut self, expected: &[u8; N]) -> Option<()> {
         let (head, tail) = self.rest.split_first_chunk::<N>()?;
         if head != expected {
             return None;
@@ -109,17 +112,17 @@ impl<'a> Cursor<'a> {
     /// Parses up to 18 digits (safely within 63 bits) without a leading zero. Reads eight digits at
     /// a time, because numbers make up half of a line.
     #[inline]
-    pub(crate) fn number(&mut self) -> Option<u64> {
+    pub(crate) fn parse_u64(&mut self) -> Option<u64> {
         let (mut number, mut length) = (0, 0);
         while let Some(eight) = self.rest[length..].first_chunk::<8>() {
-            let (digits, count) = leading_digits(*eight);
+            let (digits, count) = parse_leading_digits(*eight);
             if length + count > DIGITS_MAX {
                 return None;
             }
-            number = number * TEN_TO_THE[count] + digits;
+            number = number * POWERS_OF_TEN[count] + digits;
             length += count;
             if count < 8 {
-                return self.number_ends(number, length);
+                return self.finish_number(number, length);
             }
         }
         // Fewer than eight bytes remain in the buffer.
@@ -134,11 +137,11 @@ impl<'a> Cursor<'a> {
             }
             number = number * 10 + u64::from(digit);
         }
-        self.number_ends(number, length)
+        self.finish_number(number, length)
     }
 
     #[inline]
-    fn number_ends(&mut self, number: u64, length: usize) -> Option<u64> {
+    fn finish_number(&mut self, number: u64, length: usize) -> Option<u64> {
         if length == 0 || (length > 1 && self.rest[0] == b'0') {
             return None;
         }
@@ -146,25 +149,25 @@ impl<'a> Cursor<'a> {
         Some(number)
     }
 
-    /// Consumes a [`number`](Self::number) with an optional minus sign.
+    /// Consumes a [`parse_number`](Self::parse_u64) with an optional minus sign.
     #[inline]
-    pub(crate) fn integer(&mut self) -> Option<i64> {
+    pub(crate) fn parse_inline_int(&mut self) -> Option<i64> {
         let negative = self.peek()? == b'-';
         if negative {
             self.rest = &self.rest[1..];
         }
-        let number = i64::try_from(self.number()?).ok()?;
+        let number = i64::try_from(self.parse_u64()?).ok()?;
         Some(if negative { -number } else { number })
     }
 
     /// Parses a string without escapes, from after its opening quote to past its closing quote.
     #[inline]
-    pub(crate) fn text(&mut self) -> Option<Span> {
-        let begin = self.place();
-        Span::new(begin, begin + self.text_bytes()?.len())
+    pub(crate) fn parse_str(&mut self) -> Option<ByteSpan> {
+        let start = self.position();
+        ByteSpan::new(start, start + self.text_bytes()?.len())
     }
 
-    /// Consumes a string as [`text`](Self::text) does, and returns its bytes, which are UTF-8.
+    /// Consumes a string as [`decode_str`](Self::decode_str) does, and returns its bytes, which are UTF-8.
     #[inline]
     pub(crate) fn text_bytes(&mut self) -> Option<&'a [u8]> {
         let (mut length, mut bits) = (0, 0);
@@ -185,37 +188,37 @@ impl<'a> Cursor<'a> {
     }
 
     /// Validates any JSON value with serde and returns its span.
-    pub(crate) fn any_value(&mut self) -> Option<Span> {
+    pub(crate) fn parse_json(&mut self) -> Option<ByteSpan> {
         // serde would skip leading white space, which would shift the span.
         if self.peek()?.is_ascii_whitespace() {
             return None;
         }
         let mut values = serde_json::Deserializer::from_slice(self.rest).into_iter::<&RawValue>();
         let length = values.next()?.ok()?.get().len();
-        let begin = self.place();
+        let start = self.position();
         self.rest = &self.rest[length..];
-        Span::new(begin, begin + length)
+        ByteSpan::new(start, start + length)
     }
 }
 
 /// Returns the length of the string at the start of `bytes`, including both quotation marks, or
 /// `None` if the string is unterminated. Escape sequences are skipped without being validated.
 #[inline]
-pub(crate) fn text_length(bytes: &[u8]) -> Option<usize> {
-    let mut place = 1;
+pub(crate) fn json_string_len(bytes: &[u8]) -> Option<usize> {
+    let mut position = 1;
     loop {
-        place += memchr::memchr2(b'"', b'\\', bytes.get(place..)?)? + 1;
-        if bytes[place - 1] == b'"' {
-            return Some(place);
+        position += memchr::memchr2(b'"', b'\\', bytes.get(position..)?)? + 1;
+        if bytes[position - 1] == b'"' {
+            return Some(position);
         }
-        place += 1;
+        position += 1;
     }
 }
 
 /// Maximum number of digits that the fast path parses.
 const DIGITS_MAX: usize = 18;
 
-const TEN_TO_THE: [u64; 9] =
+const POWERS_OF_TEN: [u64; 9] =
     [1, 10, 100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
 
 /// Returns the value and the count of the decimal digits at the start of eight bytes.
@@ -224,10 +227,10 @@ const TEN_TO_THE: [u64; 9] =
 /// it exceeds 9, and three multiplications combine digits into pairs, fours and eight (Lemire,
 /// "Quickly parsing eight digits", 2018).
 #[inline]
-fn leading_digits(eight: [u8; 8]) -> (u64, usize) {
-    let values = u64::from_le_bytes(eight) ^ 0x3030_3030_3030_3030;
-    let others = (values.wrapping_add(0x7676_7676_7676_7676) | values) & 0x8080_8080_8080_8080;
-    let count = others.trailing_zeros() as usize / 8;
+fn parse_leading_digits(bytes: [u8; 8]) -> (u64, usize) {
+    let values = u64::from_le_bytes(bytes) ^ 0x3030_3030_3030_3030;
+    let non_digits = (values.wrapping_add(0x7676_7676_7676_7676) | values) & 0x8080_8080_8080_8080;
+    let count = non_digits.trailing_zeros() as usize / 8;
     if count == 0 {
         return (0, 0);
     }
@@ -247,29 +250,26 @@ mod tests {
     use super::*;
 
     /// Returns the number at the start of `text`, and how many bytes remain.
-    fn number(text: &str) -> Option<(u64, usize)> {
-        let mut cursor = Cursor::new(text.as_bytes(), 0);
-        cursor.number().map(|number| (number, cursor.rest.len()))
+    fn parse_number(text: &str) -> Option<(u64, usize)> {
+        let mut cursor = ByteCursor::new(text.as_bytes(), 0);
+        cursor.parse_u64().map(|number| (number, cursor.rest.len()))
     }
 
     #[test]
     fn reads_numbers_of_every_length_with_anything_behind_them() {
-        let mut chance = ChaCha8Rng::seed_from_u64(7);
+        let mut rng = ChaCha8Rng::seed_from_u64(7);
         for length in 1..=18 {
             for _ in 0..50 {
                 let (low, high) = (10_u64.pow(length - 1), 10_u64.pow(length));
-                let expected = if length == 1 {
-                    chance.random_range(0..10)
-                } else {
-                    chance.random_range(low..high)
-                };
-                for behind in
+                let expected =
+                    if length == 1 { rng.random_range(0..10) } else { rng.random_range(low..high) };
+                for suffix in
                     ["", ",", "}", "}\n", ":/;\u{e9}", ".5", "e1", ",12345678901234567890"]
                 {
                     assert_eq!(
-                        number(&format!("{expected}{behind}")),
-                        Some((expected, behind.len())),
-                        "{expected}{behind}"
+                        parse_number(&format!("{expected}{suffix}")),
+                        Some((expected, suffix.len())),
+                        "{expected}{suffix}"
                     );
                 }
             }
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_plain_number() {
+    fn rejects_anything_but_a_plain_number() {
         for text in [
             "",
             "a",
@@ -291,13 +291,13 @@ mod tests {
             ":",
             "/",
         ] {
-            assert_eq!(number(text), None, "{text}");
+            assert_eq!(parse_number(text), None, "{text}");
         }
-        assert_eq!(number("0"), Some((0, 0)));
+        assert_eq!(parse_number("0"), Some((0, 0)));
     }
 
     #[test]
-    fn any_value_is_what_serde_takes_for_one() {
+    fn parse_json_agrees_with_serde() {
         for (text, value) in [
             ("1.5e3,", Some("1.5e3")),
             ("\"a\\\"b\"}", Some("\"a\\\"b\"")),
@@ -309,8 +309,12 @@ mod tests {
             ("\"\u{1}\"", None),
             ("01", None),
         ] {
-            let mut cursor = Cursor::new(text.as_bytes(), 0);
-            assert_eq!(cursor.any_value().map(|span| span.text(text.as_bytes())), value, "{text}");
+            let mut cursor = ByteCursor::new(text.as_bytes(), 0);
+            assert_eq!(
+                cursor.parse_json().map(|span| span.decode_str(text.as_bytes())),
+                value,
+                "{text}"
+            );
         }
     }
 }

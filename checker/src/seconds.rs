@@ -3,30 +3,34 @@
 
 /// Formats a time with three decimal places, such as `12.118 s`.
 pub fn seconds(time_ns: u64) -> String {
-    with_digits(time_ns, 3)
+    seconds_with_digits(time_ns, 3)
 }
 
 /// Formats a time with up to 9 decimal places, such as `1.203999 s` for 6.
-pub fn with_digits(time_ns: u64, digits: usize) -> String {
+pub fn seconds_with_digits(time_ns: u64, digits: usize) -> String {
     let fraction = format!("{:09}", time_ns % 1_000_000_000);
     format!("{}.{} s", time_ns / 1_000_000_000, &fraction[..digits.min(9)])
 }
 
 /// Returns the fewest decimal places (3, 6 or 9) that `is_precise_enough` accepts, or else 9. The
 /// callback receives the resolution in nanoseconds.
-pub fn fewest_digits(tells_apart: impl Fn(u64) -> bool) -> usize {
-    let holds = |digits: &usize| tells_apart(10_u64.pow(9 - *digits as u32));
+pub fn fewest_digits(is_precise_enough: impl Fn(u64) -> bool) -> usize {
+    let holds = |digits: &usize| is_precise_enough(10_u64.pow(9 - *digits as u32));
     [3, 6].into_iter().find(holds).unwrap_or(9)
 }
 
 /// Returns the fewest decimal places (3, 6 or 9) at which different times are formatted
 /// differently.
-pub fn digits_of(times_ns: &[u64]) -> usize {
+pub fn digits_to_distinguish(times_ns: &[u64]) -> usize {
     let mut times_ns = times_ns.to_vec();
     times_ns.sort_unstable();
     times_ns.dedup();
     fewest_digits(|unit_ns| times_ns.windows(2).all(|pair| pair[0] / unit_ns < pair[1] / unit_ns))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{digits_to_distinguish as digits_of, seconds_with_digits as with_digits};
 
 #[cfg(test)]
 mod tests {
@@ -35,18 +39,18 @@ mod tests {
     #[test]
     fn seconds_are_cut_to_their_digits() {
         assert_eq!(seconds(1_203_999_999), "1.203 s");
-        assert_eq!(with_digits(1_203_999_999, 9), "1.203999999 s");
-        assert_eq!(with_digits(0, 6), "0.000000 s");
+        assert_eq!(seconds_with_digits(1_203_999_999, 9), "1.203999999 s");
+        assert_eq!(seconds_with_digits(0, 6), "0.000000 s");
         assert_eq!(seconds(7_200_000_000_001), "7200.000 s");
     }
 
     #[test]
     fn different_moments_are_shown_differently() {
-        assert_eq!(digits_of(&[1_203_000_000, 1_204_000_000]), 3);
-        assert_eq!(digits_of(&[1_203_999_999, 1_204_000_000]), 3);
-        assert_eq!(digits_of(&[1_203_000_000, 1_203_999_999]), 6);
-        assert_eq!(digits_of(&[5, 6]), 9);
-        assert_eq!(digits_of(&[7, 7]), 3);
-        assert_eq!(digits_of(&[3_000_000, 1_000_000, 1_001_000]), 6);
+        assert_eq!(digits_to_distinguish(&[1_203_000_000, 1_204_000_000]), 3);
+        assert_eq!(digits_to_distinguish(&[1_203_999_999, 1_204_000_000]), 3);
+        assert_eq!(digits_to_distinguish(&[1_203_000_000, 1_203_999_999]), 6);
+        assert_eq!(digits_to_distinguish(&[5, 6]), 9);
+        assert_eq!(digits_to_distinguish(&[7, 7]), 3);
+        assert_eq!(digits_to_distinguish(&[3_000_000, 1_000_000, 1_001_000]), 6);
     }
 }

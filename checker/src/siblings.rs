@@ -22,9 +22,9 @@
 use std::collections::BTreeMap;
 
 use crate::history::History;
-use crate::history::mark::Header;
-use crate::history::operation::{Function, KeyId, Operation, Outcome};
-use crate::model::Value;
+use crate::history::mark::HistoryHeader;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
+use crate::model::ModelValue;
 
 /// Name of the header field that says what a read returns.
 pub const READS: &str = "reads";
@@ -36,14 +36,14 @@ pub const READS_ARE_SETS: &str = "sets";
 pub const WRITES_REPLACE: &str = "writes_replace";
 
 /// Returns whether the header declares that reads return sets of siblings.
-pub fn applies(header: Option<&Header>) -> bool {
+pub fn has_sibling_reads(header: Option<&HistoryHeader>) -> bool {
     let reads = header.and_then(|header| header.extra.get(READS));
     reads.and_then(serde_json::Value::as_str) == Some(READS_ARE_SETS)
 }
 
 /// A violation on one multi-value key, or the reason why the key cannot be checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Flaw {
+pub enum SiblingAnomaly {
     /// A read returned a value that no write to the key can explain.
     Phantom {
         /// Index of the read in [`History::operations`].
@@ -63,15 +63,15 @@ pub enum Flaw {
 }
 
 /// Returns the first anomaly of each key that has one, in order of the keys' first appearance.
-pub fn check(history: &History) -> Vec<(Option<KeyId>, Flaw)> {
-    let keys = by_key(history).into_iter();
-    keys.filter_map(|(key, places)| Some((key, check_key(history, &places)?))).collect()
+pub fn check(history: &History) -> Vec<(Option<KeyId>, SiblingAnomaly)> {
+    let keys = indices_by_key(history).into_iter();
+    keys.filter_map(|(key, indices)| Some((key, check_key(history, &indices)?))).collect()
 }
 
-fn by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
+fn indices_by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
     let mut by_key: BTreeMap<Option<KeyId>, Vec<usize>> = BTreeMap::new();
-    for (place, operation) in history.operations.iter().enumerate() {
-        by_key.entry(operation.key).or_default().push(place);
+    for (index, operation) in history.operations.iter().enumerate() {
+        by_key.entry(operation.key).or_default().push(index);
     }
     by_key
 }
@@ -82,42 +82,50 @@ fn by_key(history: &History) -> BTreeMap<Option<KeyId>, Vec<usize>> {
 ///
 /// Keys with deletes are skipped, because a later write cannot see what a tombstone made the store
 /// forget.
-pub(crate) fn outlived(history: &History) -> Option<[usize; 3]> {
+pub(crate) fn find_stale_sibling(history: &History) -> Option<[usize; 3]> {
     let header = history.header.as_ref()?;
-    header.extra.get(WRITES_REPLACE)?.as_bool().filter(|is_promised| *is_promised)?;
-    let all = &history.operations;
-    let of_key = |places: &Vec<usize>| {
-        let writes = Writes::of(history, places).ok().filter(|writes| writes.deletes.is_empty())?;
-        let is_read = |place: &&usize| {
-            all[**place].f == Function::Read && all[**place].outcome == Outcome::Ok
+    header.extra.get(WRITES_REPLACE)?.as_bool().filter(|is_guaranteed| *is_guaranteed)?;
+    let operations = &history.operations;
+    let find_in_key = |indices: &Vec<usize>| {
+        let writes = SiblingWriteIndex::build(history, indices)
+            .ok()
+            .filter(|writes| writes.deletes.is_empty())?;
+        let is_read = |index: &&usize| {
+            operations[**index].f == OpFunction::Read && operations[**index].outcome == Outcome::Ok
         };
-        places.iter().filter(is_read).find_map(|&read| {
-            let seen = values_in(history, &all[read]);
-            let shown = || seen.iter().filter_map(|value| writes.by_value.get(value).copied());
-            let acknowledged = shown().filter(|write| all[*write].outcome == Outcome::Ok);
-            let older = acknowledged.min_by_key(|write| end_ns(&all[*write]))?;
-            let newer = shown().max_by_key(|write| all[*write].invoked_ns)?;
-            (end_ns(&all[older]) < all[newer].invoked_ns).then_some([older, newer, read])
+        indices.iter().filter(is_read).find_map(|&read| {
+            let seen = sibling_values(history, &operations[read]);
+            let read_writes =
+                || seen.iter().filter_map(|value| writes.by_value.get(value).copied());
+            let acknowledged =
+                read_writes().filter(|write| operations[*write].outcome == Outcome::Ok);
+            let older = acknowledged.min_by_key(|write| end_ns(&operations[*write]))?;
+            let newer = read_writes().max_by_key(|write| operations[*write].invoked_ns)?;
+            (end_ns(&operations[older]) < operations[newer].invoked_ns)
+                .then_some([older, newer, read])
         })
     };
-    by_key(history).values().filter_map(of_key).min_by_key(|[.., read]| end_ns(&all[*read]))
+    indices_by_key(history)
+        .values()
+        .filter_map(find_in_key)
+        .min_by_key(|[.., read]| end_ns(&operations[*read]))
 }
 
 /// Returns the sibling values that a read returned.
-fn values_in(history: &History, read: &Operation) -> Vec<Value> {
-    let seen = read.observed().map_or(Value::Null, |seen| Value::of(history, seen));
+fn sibling_values(history: &History, read: &Operation) -> Vec<ModelValue> {
+    let seen = read.observed().map_or(ModelValue::Null, |seen| ModelValue::from_id(history, seen));
     match &seen {
-        Value::Null => Vec::new(),
-        Value::Integer(_) => vec![seen],
-        Value::Json(_) => seen.items().unwrap_or_else(|| vec![seen]),
+        ModelValue::Null => Vec::new(),
+        ModelValue::Integer(_) => vec![seen],
+        ModelValue::Json(_) => seen.items().unwrap_or_else(|| vec![seen]),
     }
 }
 
 /// The writes and deletes of one key, indexed for binary search.
 #[derive(Default)]
-struct Writes {
+struct SiblingWriteIndex {
     /// Index of the write of each value.
-    by_value: BTreeMap<Value, usize>,
+    by_value: BTreeMap<ModelValue, usize>,
     /// Acknowledged writes sorted by invocation time, each with the earliest completion from there
     /// on and the index of that write.
     acknowledged: Vec<(u64, u64, usize)>,
@@ -125,37 +133,37 @@ struct Writes {
     deletes: Vec<(u64, u64)>,
 }
 
-impl Writes {
-    fn of(history: &History, places: &[usize]) -> Result<Writes, String> {
-        let mut writes = Writes::default();
-        for place in places {
-            let operation = &history.operations[*place];
+impl SiblingWriteIndex {
+    fn build(history: &History, indices: &[usize]) -> Result<SiblingWriteIndex, String> {
+        let mut writes = SiblingWriteIndex::default();
+        for index in indices {
+            let operation = &history.operations[*index];
             match operation.f {
-                Function::Read => continue,
-                Function::Write => {}
-                Function::Cas | Function::Other(_) => {
+                OpFunction::Read => continue,
+                OpFunction::Write => {}
+                OpFunction::Cas | OpFunction::Other(_) => {
                     return Err("the key has operations other than reads and writes".into());
                 }
             }
             if operation.outcome == Outcome::Fail {
                 continue;
             }
-            let value = Value::of(history, operation.argument);
-            if value == Value::Null {
+            let value = ModelValue::from_id(history, operation.argument);
+            if value == ModelValue::Null {
                 writes.deletes.push((operation.invoked_ns, end_ns(operation)));
-            } else if writes.by_value.insert(value.clone(), *place).is_some() {
+            } else if writes.by_value.insert(value.clone(), *index).is_some() {
                 return Err(format!("{value} is written more than once"));
             } else if let (Outcome::Ok, Some(returned_ns)) =
                 (operation.outcome, operation.returned_ns())
             {
-                writes.acknowledged.push((operation.invoked_ns, returned_ns, *place));
+                writes.acknowledged.push((operation.invoked_ns, returned_ns, *index));
             }
         }
         writes.acknowledged.sort_unstable();
         let mut first = (u64::MAX, 0);
-        for (_, returned_ns, place) in writes.acknowledged.iter_mut().rev() {
-            first = first.min((*returned_ns, *place));
-            (*returned_ns, *place) = first;
+        for (_, returned_ns, index) in writes.acknowledged.iter_mut().rev() {
+            first = first.min((*returned_ns, *index));
+            (*returned_ns, *index) = first;
         }
         writes.deletes.sort_unstable();
         let mut last_ns = 0;
@@ -167,18 +175,18 @@ impl Writes {
     }
 
     /// Returns the latest completion among the deletes invoked by `time_ns`.
-    fn deleted_until(&self, time_ns: u64) -> Option<u64> {
-        let place = self.deletes.partition_point(|(invoked_ns, _)| *invoked_ns <= time_ns);
-        self.deletes[..place].last().map(|(_, returned_ns)| *returned_ns)
+    fn latest_delete_end_ns(&self, time_ns: u64) -> Option<u64> {
+        let index = self.deletes.partition_point(|(invoked_ns, _)| *invoked_ns <= time_ns);
+        self.deletes[..index].last().map(|(_, returned_ns)| *returned_ns)
     }
 
     /// Returns the completion time and index of the first write to be acknowledged among those
     /// invoked after `after_ns`, or among all writes if it is `None`.
-    fn first_ended(&self, after_ns: Option<u64>) -> Option<(u64, usize)> {
-        let place = after_ns.map_or(0, |after_ns| {
+    fn first_acknowledged_after(&self, after_ns: Option<u64>) -> Option<(u64, usize)> {
+        let index = after_ns.map_or(0, |after_ns| {
             self.acknowledged.partition_point(|(invoked_ns, ..)| *invoked_ns <= after_ns)
         });
-        self.acknowledged.get(place).map(|(_, returned_ns, place)| (*returned_ns, *place))
+        self.acknowledged.get(index).map(|(_, returned_ns, index)| (*returned_ns, *index))
     }
 }
 
@@ -187,38 +195,48 @@ fn end_ns(operation: &Operation) -> u64 {
     operation.returned_ns().unwrap_or(u64::MAX)
 }
 
-fn check_key(history: &History, places: &[usize]) -> Option<Flaw> {
-    let writes = match Writes::of(history, places) {
+fn check_key(history: &History, indices: &[usize]) -> Option<SiblingAnomaly> {
+    let writes = match SiblingWriteIndex::build(history, indices) {
         Ok(writes) => writes,
-        Err(reason) => return Some(Flaw::Unjudged(reason)),
+        Err(reason) => return Some(SiblingAnomaly::Unjudged(reason)),
     };
-    let is_read = |place: &&usize| {
-        let operation = &history.operations[**place];
-        operation.f == Function::Read && operation.outcome == Outcome::Ok
+    let is_read = |index: &&usize| {
+        let operation = &history.operations[**index];
+        operation.f == OpFunction::Read && operation.outcome == Outcome::Ok
     };
-    let flaws = places.iter().filter(is_read).filter_map(|place| {
-        let flaw = check_read(history, &writes, *place)?;
-        Some((end_ns(&history.operations[*place]), *place, flaw))
+    let anomalies = indices.iter().filter(is_read).filter_map(|index| {
+        let anomaly = check_read(history, &writes, *index)?;
+        Some((end_ns(&history.operations[*index]), *index, anomaly))
     });
-    flaws.min_by_key(|(certain_ns, place, _)| (*certain_ns, *place)).map(|(.., flaw)| flaw)
+    anomalies
+        .min_by_key(|(certain_ns, index, _)| (*certain_ns, *index))
+        .map(|(.., anomaly)| anomaly)
 }
 
-fn check_read(history: &History, writes: &Writes, read: usize) -> Option<Flaw> {
+fn check_read(
+    history: &History,
+    writes: &SiblingWriteIndex,
+    read: usize,
+) -> Option<SiblingAnomaly> {
     let operation = &history.operations[read];
     let read_end_ns = end_ns(operation);
-    let values = values_in(history, operation);
+    let values = sibling_values(history, operation);
     // No value in the read can have seen a write invoked after this time.
-    let mut seen_until_ns = writes.deleted_until(read_end_ns);
-    for value in values.into_iter().filter(|value| *value != Value::Null) {
-        let write = writes.by_value.get(&value).map(|place| &history.operations[*place]);
+    let mut seen_until_ns = writes.latest_delete_end_ns(read_end_ns);
+    for value in values.into_iter().filter(|value| *value != ModelValue::Null) {
+        let write = writes.by_value.get(&value).map(|index| &history.operations[*index]);
         let Some(write) = write.filter(|write| write.invoked_ns <= read_end_ns) else {
-            return Some(Flaw::Phantom { read, value: value.to_string() });
+            return Some(SiblingAnomaly::Phantom { read, value: value.to_string() });
         };
         seen_until_ns = seen_until_ns.max(Some(end_ns(write)));
     }
-    let (ended_ns, write) = writes.first_ended(seen_until_ns)?;
-    (ended_ns < operation.invoked_ns).then_some(Flaw::Lost { read, write })
+    let (ended_ns, write) = writes.first_acknowledged_after(seen_until_ns)?;
+    (ended_ns < operation.invoked_ns).then_some(SiblingAnomaly::Lost { read, write })
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{SiblingAnomaly as Flaw, has_sibling_reads as applies};
 
 #[cfg(test)]
 mod tests {
@@ -230,30 +248,30 @@ mod tests {
 
     /// A test operation: invocation time, completion time (`None` if indeterminate) and action.
     #[derive(Debug, Clone)]
-    struct Step(u64, Option<u64>, Does);
+    struct SiblingTestOp(u64, Option<u64>, SiblingTestAction);
 
     #[derive(Debug, Clone)]
-    enum Does {
+    enum SiblingTestAction {
         Write(i64),
         Fail(i64),
         Delete,
         Read(Vec<i64>),
     }
-    use Does::{Delete, Fail, Read, Write};
+    use SiblingTestAction::{Delete, Fail, Read, Write};
 
-    fn history(steps: &[Step]) -> History {
+    fn build_history(steps: &[SiblingTestOp]) -> History {
         let mut lines: Vec<(u64, bool, String)> = Vec::new();
-        for (process, Step(start, end, does)) in steps.iter().enumerate() {
-            let (f, asked, ended, saw) = match does {
+        for (process, SiblingTestOp(start, end, action)) in steps.iter().enumerate() {
+            let (f, argument, outcome, result) = match action {
                 Write(value) => ("write", json!(value), "ok", json!(value)),
                 Fail(value) => ("write", json!(value), "fail", json!(value)),
                 Delete => ("write", json!(null), "ok", json!(null)),
                 Read(values) => ("read", json!(null), "ok", json!(values)),
             };
             let line = |time: u64, kind: &str, value| json!({"time": time, "type": kind, "process": process, "f": f, "key": "k", "value": value});
-            lines.push((*start, false, line(*start, "invoke", asked).to_string()));
+            lines.push((*start, false, line(*start, "invoke", argument).to_string()));
             if let Some(end) = end {
-                lines.push((*end, true, line(*end, ended, saw).to_string()));
+                lines.push((*end, true, line(*end, outcome, result).to_string()));
             }
         }
         lines.sort();
@@ -261,80 +279,88 @@ mod tests {
         History::read(text.join("\n").as_bytes()).unwrap()
     }
 
-    fn is_broken(steps: &[Step]) -> bool {
-        !check(&history(steps)).is_empty()
+    fn has_anomaly(steps: &[SiblingTestOp]) -> bool {
+        !check(&build_history(steps)).is_empty()
     }
 
-    fn done(start: u64, end: u64, does: Does) -> Step {
-        Step(start, Some(end), does)
+    fn completed_op(start: u64, end: u64, action: SiblingTestAction) -> SiblingTestOp {
+        SiblingTestOp(start, Some(end), action)
     }
 
     #[test]
     fn an_acknowledged_value_is_there_or_was_replaced() {
-        let both = [done(1, 4, Write(1)), done(2, 5, Write(2))];
-        let with = |read: Step| is_broken(&[&both[..], &[read]].concat());
-        assert!(!with(done(6, 7, Read(vec![1, 2]))));
-        assert!(!with(done(6, 7, Read(vec![2]))), "2 may have seen 1");
-        assert!(with(done(6, 7, Read(vec![]))));
-        assert!(!with(done(5, 7, Read(vec![1]))), "2 had only just ended");
-        let after = [done(1, 2, Write(1)), done(3, 4, Write(2))];
-        assert!(!is_broken(&[&after[..], &[done(5, 6, Read(vec![2]))]].concat()));
+        let both = [completed_op(1, 4, Write(1)), completed_op(2, 5, Write(2))];
+        let with = |read: SiblingTestOp| has_anomaly(&[&both[..], &[read]].concat());
+        assert!(!with(completed_op(6, 7, Read(vec![1, 2]))));
+        assert!(!with(completed_op(6, 7, Read(vec![2]))), "2 may have seen 1");
+        assert!(with(completed_op(6, 7, Read(vec![]))));
+        assert!(!with(completed_op(5, 7, Read(vec![1]))), "2 had only just ended");
+        let after = [completed_op(1, 2, Write(1)), completed_op(3, 4, Write(2))];
+        assert!(!has_anomaly(&[&after[..], &[completed_op(5, 6, Read(vec![2]))]].concat()));
         assert!(
-            is_broken(&[&after[..], &[done(5, 6, Read(vec![1]))]].concat()),
+            has_anomaly(&[&after[..], &[completed_op(5, 6, Read(vec![1]))]].concat()),
             "1 cannot have seen 2"
         );
         assert!(
-            !is_broken(&[&after[..], &[done(4, 6, Read(vec![1]))]].concat()),
+            !has_anomaly(&[&after[..], &[completed_op(4, 6, Read(vec![1]))]].concat()),
             "2 had not ended before"
         );
     }
 
     #[test]
-    fn a_value_of_unknown_outcome_may_come_and_may_replace() {
-        let unknown = [Step(1, None, Write(1)), done(2, 3, Write(2))];
+    fn indeterminate_write_may_appear_and_may_replace() {
+        let unknown = [SiblingTestOp(1, None, Write(1)), completed_op(2, 3, Write(2))];
         for seen in [vec![1], vec![2], vec![1, 2]] {
-            assert!(!is_broken(&[&unknown[..], &[done(4, 5, Read(seen))]].concat()));
+            assert!(!has_anomaly(&[&unknown[..], &[completed_op(4, 5, Read(seen))]].concat()));
         }
-        assert!(is_broken(&[&unknown[..], &[done(4, 5, Read(vec![]))]].concat()));
+        assert!(has_anomaly(&[&unknown[..], &[completed_op(4, 5, Read(vec![]))]].concat()));
     }
 
     #[test]
-    fn what_nobody_can_have_written_is_a_phantom() {
-        assert!(is_broken(&[done(1, 2, Read(vec![7]))]));
-        assert!(is_broken(&[done(1, 2, Fail(7)), done(3, 4, Read(vec![7]))]));
-        assert!(is_broken(&[done(1, 2, Read(vec![7])), done(3, 4, Write(7))]));
-        assert!(!is_broken(&[done(1, 3, Read(vec![7])), done(3, 4, Write(7))]), "at the same time");
+    fn unwritten_value_is_a_phantom() {
+        assert!(has_anomaly(&[completed_op(1, 2, Read(vec![7]))]));
+        assert!(has_anomaly(&[completed_op(1, 2, Fail(7)), completed_op(3, 4, Read(vec![7]))]));
+        assert!(has_anomaly(&[completed_op(1, 2, Read(vec![7])), completed_op(3, 4, Write(7))]));
+        assert!(
+            !has_anomaly(&[completed_op(1, 3, Read(vec![7])), completed_op(3, 4, Write(7))]),
+            "at the same time"
+        );
     }
 
     #[test]
     fn a_delete_may_have_replaced_what_it_could_have_seen() {
-        let deleted = [done(1, 2, Write(1)), done(3, 4, Delete)];
-        assert!(!is_broken(&[&deleted[..], &[done(5, 6, Read(vec![]))]].concat()));
+        let deleted = [completed_op(1, 2, Write(1)), completed_op(3, 4, Delete)];
+        assert!(!has_anomaly(&[&deleted[..], &[completed_op(5, 6, Read(vec![]))]].concat()));
         assert!(
-            !is_broken(&[&deleted[..], &[done(5, 6, Read(vec![1]))]].concat()),
+            !has_anomaly(&[&deleted[..], &[completed_op(5, 6, Read(vec![1]))]].concat()),
             "the rule is about values, not about absence"
         );
-        let before = [done(1, 2, Delete), done(3, 4, Write(1))];
-        assert!(is_broken(&[&before[..], &[done(5, 6, Read(vec![]))]].concat()));
-        let later = [done(1, 2, Write(1)), done(5, 6, Read(vec![])), done(7, 8, Delete)];
-        assert!(is_broken(&later), "that delete had not begun");
+        let before = [completed_op(1, 2, Delete), completed_op(3, 4, Write(1))];
+        assert!(has_anomaly(&[&before[..], &[completed_op(5, 6, Read(vec![]))]].concat()));
+        let later = [
+            completed_op(1, 2, Write(1)),
+            completed_op(5, 6, Read(vec![])),
+            completed_op(7, 8, Delete),
+        ];
+        assert!(has_anomaly(&later), "that delete had not begun");
     }
 
     #[test]
-    fn values_that_are_not_unique_are_not_judged() {
-        let flaws = check(&history(&[done(1, 2, Write(1)), done(3, 4, Write(1))]));
+    fn duplicate_values_are_not_checked() {
+        let anomalies =
+            check(&build_history(&[completed_op(1, 2, Write(1)), completed_op(3, 4, Write(1))]));
         assert!(
-            matches!(&flaws[..], [(Some(_), Flaw::Unjudged(reason))] if reason.contains("more than once"))
+            matches!(&anomalies[..], [(Some(_), SiblingAnomaly::Unjudged(reason))] if reason.contains("more than once"))
         );
     }
 
     /// Checks the definition directly, comparing every pair of operations.
-    fn by_definition(steps: &[Step]) -> bool {
-        let ends = |step: &Step| step.1.unwrap_or(u64::MAX);
+    fn has_anomaly_brute_force(steps: &[SiblingTestOp]) -> bool {
+        let ends = |step: &SiblingTestOp| step.1.unwrap_or(u64::MAX);
         let reads = steps.iter().filter(|step| matches!(step.2, Read(_)) && step.1.is_some());
         reads.into_iter().any(|read| {
             let Read(seen) = &read.2 else { return false };
-            let shown: Vec<Option<&Step>> = seen
+            let shown: Vec<Option<&SiblingTestOp>> = seen
                 .iter()
                 .map(|value| {
                     steps
@@ -343,8 +369,8 @@ mod tests {
                 })
                 .collect();
             let deletes = steps.iter().filter(|step| matches!(step.2, Delete) && step.0 <= ends(read));
-            let may_replace: Vec<&Step> = shown.iter().flatten().copied().chain(deletes).collect();
-            let is_lost = |write: &&Step| {
+            let may_replace: Vec<&SiblingTestOp> = shown.iter().flatten().copied().chain(deletes).collect();
+            let is_lost = |write: &&SiblingTestOp| {
                 let Write(value) = write.2 else { return false };
                 let is_before = write.1.is_some_and(|end| end < read.0);
                 is_before && !seen.contains(&value) && may_replace.iter().all(|other| ends(other) < write.0)
@@ -352,41 +378,45 @@ mod tests {
             shown.contains(&None) || steps.iter().any(|step| is_lost(&step))
         })
     }
-    impl PartialEq for Step {
-        fn eq(&self, other: &Step) -> bool {
+    impl PartialEq for SiblingTestOp {
+        fn eq(&self, other: &SiblingTestOp) -> bool {
             std::ptr::eq(self, other)
         }
     }
 
     #[test]
-    fn says_what_the_definition_says_on_random_histories() {
-        let mut chance = ChaCha8Rng::seed_from_u64(11);
+    fn agrees_with_brute_force_on_random_histories() {
+        let mut rng = ChaCha8Rng::seed_from_u64(11);
         let mut broken = 0;
         for _ in 0..4000 {
-            let n_writes = chance.random_range(1..5);
-            let steps: Vec<Step> = (0..chance.random_range(2..9))
+            let n_writes = rng.random_range(1..5);
+            let steps: Vec<SiblingTestOp> = (0..rng.random_range(2..9))
                 .map(|number| {
-                    let start = chance.random_range(1..16);
-                    let does = match chance.random_range(0..12) {
+                    let start = rng.random_range(1..16);
+                    let action = match rng.random_range(0..12) {
                         _ if number < n_writes => Write(number),
                         0 => Delete,
                         1 => Fail(100 + number),
-                        _ => Read((0..n_writes).filter(|_| chance.random_bool(0.5)).collect()),
+                        _ => Read((0..n_writes).filter(|_| rng.random_bool(0.5)).collect()),
                     };
-                    let is_unknown = !matches!(does, Fail(_)) && chance.random_bool(0.1);
-                    Step(start, (!is_unknown).then(|| start + chance.random_range(0..7)), does)
+                    let is_unknown = !matches!(action, Fail(_)) && rng.random_bool(0.1);
+                    SiblingTestOp(
+                        start,
+                        (!is_unknown).then(|| start + rng.random_range(0..7)),
+                        action,
+                    )
                 })
                 .collect();
-            let expected = by_definition(&steps);
-            assert_eq!(is_broken(&steps), expected, "{steps:?}");
+            let expected = has_anomaly_brute_force(&steps);
+            assert_eq!(has_anomaly(&steps), expected, "{steps:?}");
             broken += u32::from(expected);
         }
         assert!((400..3600).contains(&broken), "{broken} of 4000 are broken");
     }
 
     #[test]
-    fn applies_only_where_the_header_says_so() {
-        let mut header = Header {
+    fn applies_only_if_header_declares_set_reads() {
+        let mut header = HistoryHeader {
             squall_history: 1,
             run: String::new(),
             seed: 0,
@@ -400,8 +430,8 @@ mod tests {
             traces: false,
             extra: Default::default(),
         };
-        assert!(!applies(None) && !applies(Some(&header)));
+        assert!(!has_sibling_reads(None) && !has_sibling_reads(Some(&header)));
         header.extra.insert(READS.into(), READS_ARE_SETS.into());
-        assert!(applies(Some(&header)));
+        assert!(has_sibling_reads(Some(&header)));
     }
 }

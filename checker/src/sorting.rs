@@ -28,7 +28,8 @@ pub trait LightSort<T> {
 
 impl<T> LightSort<T> for [T] {
     fn light_sort_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
-        let mut from = places(self.len(), &mut |one, other| compare(&self[one], &self[other]));
+        let mut from =
+            sorted_indices(self.len(), &mut |one, other| compare(&self[one], &self[other]));
         // Apply the permutation by walking each of its cycles once.
         for start in 0..from.len() {
             let mut at = start;
@@ -45,14 +46,14 @@ impl<T> LightSort<T> for [T] {
 }
 
 /// Returns the indices `0..length` in sorted order.
-fn places(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
-    let mut places: Vec<usize> = (0..length).collect();
-    places.sort_by(|&one, &other| compare(one, other));
-    places
+fn sorted_indices(length: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut indices: Vec<usize> = (0..length).collect();
+    indices.sort_by(|&one, &other| compare(one, other));
+    indices
 }
 
 /// Collects entries into a `BTreeMap` by insertion. For duplicate keys, the last entry wins.
-pub fn map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, V> {
+pub fn collect_map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, V> {
     let mut map = BTreeMap::new();
     for (key, value) in entries {
         map.insert(key, value);
@@ -61,13 +62,17 @@ pub fn map<K: Ord, V>(entries: impl IntoIterator<Item = (K, V)>) -> BTreeMap<K, 
 }
 
 /// Collects values into a `BTreeSet` by insertion, without instantiating a sort.
-pub fn set<T: Ord>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
+pub fn collect_set<T: Ord>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut set = BTreeSet::new();
     for value in values {
         set.insert(value);
     }
     set
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{collect_map as map, collect_set as set};
 
 #[cfg(test)]
 mod tests {
@@ -82,15 +87,15 @@ mod tests {
         for length in 0..200 {
             let list: Vec<(u8, u32)> =
                 (0..length).map(|_| (rng.random_range(0..9), rng.next_u32())).collect();
-            let (mut light, mut usual) = (list.clone(), list.clone());
+            let (mut light, mut standard) = (list.clone(), list.clone());
             light.light_sort_by_key(|(key, _)| *key);
-            usual.sort_by_key(|(key, _)| *key);
-            assert_eq!(light, usual);
+            standard.sort_by_key(|(key, _)| *key);
+            assert_eq!(light, standard);
             light.light_sort();
-            usual.sort();
-            assert_eq!(light, usual);
-            assert_eq!(map(list.iter().copied()), list.iter().copied().collect());
-            assert_eq!(set(list.iter().copied()), list.into_iter().collect());
+            standard.sort();
+            assert_eq!(light, standard);
+            assert_eq!(collect_map(list.iter().copied()), list.iter().copied().collect());
+            assert_eq!(collect_set(list.iter().copied()), list.into_iter().collect());
         }
     }
 }

@@ -41,7 +41,7 @@ impl Verdict {
     }
 
     /// Returns the lower-case name for display, such as `harness error`.
-    pub fn word(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         match self {
             Verdict::Valid => "valid",
             Verdict::Vacuous => "vacuous",
@@ -54,7 +54,7 @@ impl Verdict {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.label())
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use squall_checker::formats::{Chunking, ReadOptions, read};
+use squall_checker::formats::{ChunkOptions, ReadOptions, read};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::event::EventType;
@@ -20,22 +20,22 @@ const KEYS: [&str; 5] = ["k1", "k2", "k3", "k4", "k5"];
 const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 /// Paths of the same history in both formats, in a temporary directory.
-struct Saved {
-    folder: PathBuf,
+struct SavedHistory {
+    dir: PathBuf,
     lines: PathBuf,
     binary: PathBuf,
 }
 
-static SAVED: OnceLock<Saved> = OnceLock::new();
+static SAVED: OnceLock<SavedHistory> = OnceLock::new();
 
 fn main() {
-    let saved = SAVED.get_or_init(save);
+    let saved = SAVED.get_or_init(save_history);
     divan::main();
-    std::fs::remove_dir_all(&saved.folder).expect("the folder was made here");
+    std::fs::remove_dir_all(&saved.dir).expect("the folder was made here");
 }
 
 /// Saves a history of alternating, overlapping reads and writes in both formats.
-fn save() -> Saved {
+fn save_history() -> SavedHistory {
     let mut lines = Vec::new();
     let mut index = 0;
     let mut add = |kind: EventType, operation: u64| {
@@ -67,10 +67,10 @@ fn save() -> Saved {
             add(EventType::Ok, earlier);
         }
     }
-    let folder = std::env::temp_dir().join(format!("squall-load-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).expect("the temporary folder can be written");
+    let dir = std::env::temp_dir().join(format!("squall-load-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).expect("the temporary folder can be written");
     let saved =
-        Saved { lines: folder.join("history.jsonl"), binary: folder.join("history.sqh"), folder };
+        SavedHistory { lines: dir.join("history.jsonl"), binary: dir.join("history.sqh"), dir };
     std::fs::write(&saved.lines, &lines).expect("there is room");
     let history = History::read(&lines[..]).expect("the lines are those of a run");
     let mut file = File::create(&saved.binary).expect("the folder can be written");
@@ -81,9 +81,10 @@ fn save() -> Saved {
 /// Thread counts to measure. Squall itself uses one thread per CPU.
 const THREADS: [usize; 2] = [1, 2];
 
-fn load(bencher: Bencher<'_, '_>, threads: usize, path: impl Fn(&Saved) -> &PathBuf) {
+fn bench_load(bencher: Bencher<'_, '_>, threads: usize, path: impl Fn(&SavedHistory) -> &PathBuf) {
     let path = path(SAVED.get().expect("they are saved first"));
-    let options = ReadOptions { chunking: Chunking::on_threads(threads), ..ReadOptions::default() };
+    let options =
+        ReadOptions { chunking: ChunkOptions::with_threads(threads), ..ReadOptions::default() };
     bencher.counter(ItemsCount::new(OPERATIONS)).bench(|| {
         let file = File::open(path).expect("it was saved");
         let history = read(file, &options).expect("it is a history").history;
@@ -94,10 +95,10 @@ fn load(bencher: Bencher<'_, '_>, threads: usize, path: impl Fn(&Saved) -> &Path
 
 #[divan::bench(sample_count = 20, args = THREADS)]
 fn lines(bencher: Bencher<'_, '_>, threads: usize) {
-    load(bencher, threads, |saved| &saved.lines);
+    bench_load(bencher, threads, |saved| &saved.lines);
 }
 
 #[divan::bench(sample_count = 20, args = THREADS)]
 fn binary(bencher: Bencher<'_, '_>, threads: usize) {
-    load(bencher, threads, |saved| &saved.binary);
+    bench_load(bencher, threads, |saved| &saved.binary);
 }

@@ -13,55 +13,59 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use squall::record::{Recorder, RunClock, Tapped, TappedLine, tap};
+use squall::record::{Recorder, RunClock, TapReceiver, TappedLine, tap};
 use squall::run::client_thread::ClientThread;
-use squall::run::clients::{ClientReport, Driver, Seat, Settings, drive};
+use squall::run::clients::{ClientDriver, ClientIndex, ClientReport, DriverSettings, drive};
 use squall_checker::history::History;
-use squall_checker::history::operation::Outcome as Judged;
+use squall_checker::history::operation::Outcome as RecordedOutcome;
 use squall_checker::linearizability;
-use squall_checker::online::Online;
+use squall_checker::online::OnlineRegisterChecker;
 use squall_checker::verdict::Verdict;
 use squall_workloads::{
-    Argument, BoxFuture, Ended, ErrorNote, Function, Kind, Options, Outcome, Request, Retry, Seen,
-    Stamp, StoreClient, Workload,
+    BoxFuture, ClientFunction, ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument,
+    OperationError, Options, RequestResult, RetryPolicy, StoreClient, StoreRequest, Workload,
+    WorkloadKind,
 };
 use tokio::sync::watch;
 
-const WANTED_PER_S: f64 = 200_000.0;
+const TARGET_PER_S: f64 = 200_000.0;
 const CLIENTS: u32 = 10;
-const LOAD: Duration = Duration::from_secs(1);
+const LOAD_DURATION: Duration = Duration::from_secs(1);
 
 /// In-memory registers behind a single lock, and therefore linearizable.
-type Registers = Arc<Mutex<HashMap<Arc<str>, i64>>>;
+type SharedRegisters = Arc<Mutex<HashMap<Arc<str>, i64>>>;
 
 /// A client that serves every operation immediately from memory.
-struct NullClient(Registers);
+struct InMemoryClient(SharedRegisters);
 
-impl StoreClient for NullClient {
+impl StoreClient for InMemoryClient {
     fn prepare<'a>(
         &'a mut self,
-        _request: &'a Request,
-        _stamp: Stamp,
+        _request: &'a StoreRequest,
+        _stamp: IdempotencyKey,
         _deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(std::future::ready(Ok(())))
     }
 
     fn perform<'a>(
         &'a mut self,
-        request: &'a Request,
+        request: &'a StoreRequest,
         _deadline: Duration,
-    ) -> BoxFuture<'a, Ended> {
+    ) -> BoxFuture<'a, RequestResult> {
         let operation = request.operation().expect("a workload of registers");
         let mut registers = self.0.lock().expect("no holder of this lock panics");
         let seen = match (operation.f, operation.argument) {
-            (Function::Write, Argument::Value(value)) => {
+            (ClientFunction::Write, OperationArgument::Value(value)) => {
                 registers.insert(Arc::clone(&operation.key), value);
-                Seen::Nothing
+                ObservedValue::Nothing
             }
-            _ => registers.get(&operation.key).copied().map_or(Seen::Nothing, Seen::Number),
+            _ => registers
+                .get(&operation.key)
+                .copied()
+                .map_or(ObservedValue::Nothing, ObservedValue::Number),
         };
-        Box::pin(std::future::ready((Outcome::Ok(seen), Vec::new())))
+        Box::pin(std::future::ready((ClientOutcome::Ok(seen), Vec::new())))
     }
 
     fn node(&self) -> &str {
@@ -72,15 +76,15 @@ impl StoreClient for NullClient {
 }
 
 fn main() {
-    let folder = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))
+    let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))
         .expect("the build folder can be written");
-    let path = folder.path().join("history.jsonl");
+    let path = dir.path().join("history.jsonl");
     let header =
         serde_json::from_str(r#"{"squall_history":1,"run":"bench","system":"registers in memory","nodes":["n1"],"workload":"register"}"#)
             .expect("every other field has a default");
     let recorder =
         Recorder::create(&path, &header, RunClock::start()).expect("the folder is empty");
-    measure(recorder, &path);
+    measure_throughput(recorder, &path);
 
     std::fs::remove_file(&path).expect("it was just judged");
     let (tap, tapped) = tap();
@@ -88,13 +92,13 @@ fn main() {
     let recorder = Recorder::create_tapped(&path, &header, RunClock::start(), tap)
         .expect("the folder is empty");
     println!("and with the online check beside it:");
-    measure(recorder, &path);
+    measure_throughput(recorder, &path);
     println!("online    {}", check.join().expect("the check does not panic"));
 }
 
 /// Runs the online checker on the lines from the recorder's tap and returns a summary.
-fn check_online(tapped: &Tapped) -> String {
-    let mut online = Online::new(100_000_000);
+fn check_online(tapped: &TapReceiver) -> String {
+    let mut online = OnlineRegisterChecker::new(100_000_000);
     let mut completed = 0_u64;
     while let Some(line) = tapped.next() {
         match line {
@@ -109,64 +113,64 @@ fn check_online(tapped: &Tapped) -> String {
             TappedLine::Transaction { .. } => unreachable!("clients use single registers"),
         }
     }
-    assert_eq!(online.newly_left(), [], "every key is checked");
+    assert_eq!(online.take_abandoned_keys(), [], "every key is checked");
     let end = if tapped.fell_behind() { "then it fell behind" } else { "all of them" };
     format!("{completed:>10} operations checked, {end}; {:?}", online.size())
 }
 
-fn measure(recorder: Recorder, path: &Path) {
-    let began = Instant::now();
-    let report = load(&recorder);
+fn measure_throughput(recorder: Recorder, path: &Path) {
+    let start = Instant::now();
+    let report = run_clients(&recorder);
     let recorded = recorder.close().expect("the file can be written");
-    let took = began.elapsed();
-    let per_s = report.operations() as f64 / took.as_secs_f64();
+    let elapsed = start.elapsed();
+    let per_s = report.operations() as f64 / elapsed.as_secs_f64();
     println!(
         "recorded  {:>10} operations in {:.2} s, the last byte durable",
         report.operations(),
-        took.as_secs_f64()
+        elapsed.as_secs_f64()
     );
-    println!("rate      {per_s:>10.0} operations per second (wanted: {WANTED_PER_S})");
+    println!("rate      {per_s:>10.0} operations per second (wanted: {TARGET_PER_S})");
     println!("file      {:>10.1} MB, {} lines", recorded.bytes as f64 / 1e6, recorded.events);
     assert_eq!(recorded.events, 2 * report.operations(), "both lines of every operation");
     assert_eq!(recorded.bytes, path.metadata().expect("it was closed").len());
 
-    judge(path, &report);
-    assert!(per_s >= WANTED_PER_S, "{per_s:.0} operations per second, {WANTED_PER_S} are wanted");
+    check_recorded_history(path, &report);
+    assert!(per_s >= TARGET_PER_S, "{per_s:.0} operations per second, {TARGET_PER_S} are wanted");
 }
 
 /// Runs `CLIENTS` clients in a closed loop for `LOAD_DURATION`.
-fn load(recorder: &Recorder) -> ClientReport {
+fn run_clients(recorder: &Recorder) -> ClientReport {
     let thread = ClientThread::start().expect("a thread can be started");
     let workload = Workload::new(
-        Kind::Register,
+        WorkloadKind::Register,
         Options { clients: CLIENTS, rate: 0, seed: 7, ..Options::default() },
     )
     .expect("the options are sound");
-    let registers = Registers::default();
+    let registers = SharedRegisters::default();
     let (stopper, stop) = watch::channel(false);
-    let waiting = tokio::runtime::Builder::new_current_thread()
+    let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()
         .expect("a runtime can be built");
-    waiting.block_on(async {
+    runtime.block_on(async {
         let clients: Vec<_> = (0..CLIENTS)
             .map(|number| {
-                let seat = Seat { number, of: CLIENTS };
-                let settings = Settings {
-                    retry: Retry::None,
+                let client_index = ClientIndex { number, of: CLIENTS };
+                let settings = DriverSettings {
+                    retry: RetryPolicy::None,
                     operation_timeout: Duration::from_secs(1),
                     seed: 7,
                 };
-                let driver = Driver::new(
-                    Box::new(NullClient(Arc::clone(&registers))),
+                let driver = ClientDriver::new(
+                    Box::new(InMemoryClient(Arc::clone(&registers))),
                     recorder.handle(),
-                    seat,
+                    client_index,
                     settings,
                 );
                 thread.spawn(drive(driver, Box::new(workload.generator(number)), 0, stop.clone()))
             })
             .collect();
-        tokio::time::sleep(LOAD).await;
+        tokio::time::sleep(LOAD_DURATION).await;
         stopper.send(true).expect("clients listen");
         let mut report = ClientReport::default();
         for client in clients {
@@ -176,18 +180,22 @@ fn load(recorder: &Recorder) -> ClientReport {
     })
 }
 
-fn judge(path: &Path, report: &ClientReport) {
-    let began = Instant::now();
+fn check_recorded_history(path: &Path, report: &ClientReport) {
+    let start = Instant::now();
     let file = BufReader::with_capacity(1 << 20, File::open(path).expect("it was closed"));
     let history = History::read(file).expect("it is a history");
-    let ok = history.operations.iter().filter(|operation| operation.outcome == Judged::Ok).count();
+    let ok = history
+        .operations
+        .iter()
+        .filter(|operation| operation.outcome == RecordedOutcome::Ok)
+        .count();
     assert_eq!(ok as u64, report.ok, "every operation is in the file, with both its lines");
     let results = linearizability::check(&history);
     let verdict = Verdict::merge(results.iter().map(|result| result.verdict));
     println!(
         "judged    {:>10} keys in {:.2} s: {verdict}",
         results.len(),
-        began.elapsed().as_secs_f64()
+        start.elapsed().as_secs_f64()
     );
     assert_eq!(verdict, Verdict::Valid);
 }

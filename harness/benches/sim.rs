@@ -12,15 +12,15 @@
 use std::collections::BTreeMap;
 
 use rustix::time::{ClockId, clock_gettime};
-use squall::plan::{self, Bind, Plan, Timing, WorkloadPlan};
-use squall::sim::{Judging, Options, SimReport, simulate};
+use squall::plan::{self, Bind, Plan, RunTiming, WorkloadPlan};
+use squall::sim::{Options, SimCheckMode, SimReport, simulate};
 use squall::systems::{SystemPlan, quorum, raft};
 use squall::zoo::simulated::tally_all;
 use squall_checker::history::operation::Outcome;
-use squall_workloads::Options as Load;
+use squall_workloads::Options as WorkloadOptions;
 
-const BARE_WANTED_PER_S: f64 = 100.0;
-const JUDGED_WANTED_PER_S: f64 = 40.0;
+const UNCHECKED_TARGET_PER_S: f64 = 100.0;
+const CHECKED_TARGET_PER_S: f64 = 40.0;
 const OPERATIONS_MIN: usize = 500;
 /// Request rate, high enough for even the worst run to complete `OPERATIONS_MIN` operations.
 const OPERATIONS_PER_S: u32 = 130;
@@ -33,60 +33,61 @@ const SEEDS: u32 = 200;
 const ZOO: &str = "zoo";
 
 fn main() {
-    let number = std::env::args().find_map(|word| word.parse().ok());
-    if std::env::args().any(|word| word == ZOO) {
-        return visit_zoo(number.unwrap_or(20));
+    let number = std::env::args().find_map(|arg| arg.parse().ok());
+    if std::env::args().any(|arg| arg == ZOO) {
+        return run_zoo(number.unwrap_or(20));
     }
     let seeds = number.unwrap_or(SEEDS).into();
-    let quorum = SystemPlan::Quorum(quorum::Settings {
+    let quorum = SystemPlan::Quorum(quorum::QuorumSettings {
         nodes: 3,
         n: 3,
         r: 2,
         w: 2,
         write_back: true,
-        versions: quorum::Versions::Quorum,
+        versions: quorum::VersionSchemeOption::Quorum,
         clock_offset_ms: BTreeMap::new(),
         domains: BTreeMap::new(),
         extras: Default::default(),
         bug: None,
     });
-    let raft = SystemPlan::Raft(raft::Settings {
+    let raft = SystemPlan::Raft(raft::RaftSettings {
         nodes: 3,
-        reads: raft::Reads::ReadIndex,
+        reads: raft::ReadModeOption::ReadIndex,
         snapshot_every: 200,
         bug: None,
     });
-    let storm = ["partition", "kill", "pause"].as_slice();
+    let default_faults = ["partition", "kill", "pause"].as_slice();
     let with_requests = ["partition", "kill", "pause", "transfer", "membership"].as_slice();
-    let stores = [(quorum, Bind::Node, storm), (raft, Bind::Follow, with_requests)];
-    let asked = |name: &str| std::env::args().any(|word| word == name);
-    let is_one_asked = stores.iter().any(|(system, ..)| asked(system.name()));
+    let stores = [(quorum, Bind::Node, default_faults), (raft, Bind::Follow, with_requests)];
+    let is_selected = |name: &str| std::env::args().any(|arg| arg == name);
+    let has_selection = stores.iter().any(|(system, ..)| is_selected(system.name()));
     for (system, bind, faults) in stores {
-        if is_one_asked && !asked(system.name()) {
+        if has_selection && !is_selected(system.name()) {
             continue;
         }
-        let plans: Vec<Plan> = (0..seeds).map(|seed| plan(&system, bind, faults, seed)).collect();
-        let bare = measure(
+        let plans: Vec<Plan> =
+            (0..seeds).map(|seed| generate_plan(&system, bind, faults, seed)).collect();
+        let unchecked = measure_throughput(
             &format!("{}, bare", system.name()),
-            BARE_WANTED_PER_S,
-            Judging::Nothing,
+            UNCHECKED_TARGET_PER_S,
+            SimCheckMode::Nothing,
             &plans,
         );
-        let judged = measure(
+        let checked = measure_throughput(
             &format!("{}, every rule", system.name()),
-            JUDGED_WANTED_PER_S,
-            Judging::Full,
+            CHECKED_TARGET_PER_S,
+            SimCheckMode::Full,
             &plans,
         );
-        assert_eq!(bare, judged, "judging changed what happened");
-        let digest = bare.iter().fold(0, |sum: u64, hash| sum.rotate_left(1) ^ hash);
+        assert_eq!(unchecked, checked, "judging changed what happened");
+        let digest = unchecked.iter().fold(0, |sum: u64, hash| sum.rotate_left(1) ^ hash);
         println!("  digest {digest:016x}");
     }
 }
 
 /// Simulates each planted bug and control `runs` times and prints the detection counts.
-fn visit_zoo(runs: u32) {
-    let began_ns = cpu_ns();
+fn run_zoo(runs: u32) {
+    let start_ns = thread_cpu_time_ns();
     let all = tally_all(1, runs).expect("the zoo needs `cargo bench --features bugs`");
     for (id, tally) in &all {
         println!(
@@ -96,18 +97,21 @@ fn visit_zoo(runs: u32) {
     }
     let is_bug = |id: &str| id.starts_with(['R', 'Q']);
     let found = all.iter().filter(|(id, tally)| is_bug(id) && tally.hits > 0).count();
-    println!("{found} found, in {:.0} s", (cpu_ns() - began_ns) as f64 / 1e9);
+    println!("{found} found, in {:.0} s", (thread_cpu_time_ns() - start_ns) as f64 / 1e9);
 }
 
-fn plan(system: &SystemPlan, bind: Bind, faults: &[&str], seed: u64) -> Plan {
-    let workload =
-        WorkloadPlan::Register(Load { rate: OPERATIONS_PER_S, seed, ..Default::default() });
-    Plan::draw(plan::Options {
+fn generate_plan(system: &SystemPlan, bind: Bind, faults: &[&str], seed: u64) -> Plan {
+    let workload = WorkloadPlan::Register(WorkloadOptions {
+        rate: OPERATIONS_PER_S,
+        seed,
+        ..Default::default()
+    });
+    Plan::generate(plan::Options {
         seed,
         system: system.clone(),
         workload,
         bind,
-        timing: Timing::of(10_000, 1_000),
+        timing: RunTiming::from_total(10_000, 1_000),
         faults: faults.iter().map(ToString::to_string).collect::<Vec<_>>().into(),
         network: None,
         pcap: false,
@@ -118,34 +122,39 @@ fn plan(system: &SystemPlan, bind: Bind, faults: &[&str], seed: u64) -> Plan {
 }
 
 /// Simulates all plans, prints the throughput and returns the trace hashes.
-fn measure(what: &str, wanted_per_s: f64, judging: Judging, plans: &[Plan]) -> Vec<u64> {
-    let options = Options { judging, ..Options::default() };
+fn measure_throughput(
+    label: &str,
+    target_per_s: f64,
+    checking: SimCheckMode,
+    plans: &[Plan],
+) -> Vec<u64> {
+    let options = Options { judging: checking, ..Options::default() };
     let mut hashes = Vec::with_capacity(plans.len());
-    let (mut fewest, mut happenings, mut verdicts) = (usize::MAX, 0, BTreeMap::new());
-    let began_ns = cpu_ns();
+    let (mut fewest, mut n_events, mut verdicts) = (usize::MAX, 0, BTreeMap::new());
+    let start_ns = thread_cpu_time_ns();
     for plan in plans {
         let report = simulate(plan, &options).expect("the plan is valid");
         hashes.push(report.trace_hash);
-        fewest = fewest.min(completed(&report));
-        happenings += report.counts.happenings;
-        if let Some(judgement) = report.judgement {
+        fewest = fewest.min(count_completed(&report));
+        n_events += report.counts.happenings;
+        if let Some(result) = report.judgement {
             let (count, first) =
-                verdicts.entry(judgement.verdict.word()).or_insert((0, String::new()));
+                verdicts.entry(result.verdict.label()).or_insert((0, String::new()));
             *count += 1;
             if *count == 1 {
                 *first = format!(
                     "seed {}: {}",
                     plan.seed,
-                    judgement.decisive().map_or("", |finding| &finding.message)
+                    result.decisive_finding().map_or("", |finding| &finding.message)
                 );
             }
         }
     }
-    let per_s = plans.len() as f64 / ((cpu_ns() - began_ns) as f64 / 1e9);
-    println!("{what}: {per_s:.0} runs per second and core, wanted {wanted_per_s:.0}");
+    let per_s = plans.len() as f64 / ((thread_cpu_time_ns() - start_ns) as f64 / 1e9);
+    println!("{label}: {per_s:.0} runs per second and core, wanted {target_per_s:.0}");
     println!(
         "  {} happenings a run, at least {fewest} completed operations",
-        happenings / plans.len() as u64
+        n_events / plans.len() as u64
     );
     for (verdict, (count, first)) in verdicts {
         println!("  {verdict}: {count} of {}, {first}", plans.len());
@@ -154,12 +163,12 @@ fn measure(what: &str, wanted_per_s: f64, judging: Judging, plans: &[Plan]) -> V
     hashes
 }
 
-fn completed(report: &SimReport) -> usize {
+fn count_completed(report: &SimReport) -> usize {
     let operations = report.history.operations.iter();
     operations.filter(|operation| operation.outcome == Outcome::Ok).count()
 }
 
-fn cpu_ns() -> i64 {
+fn thread_cpu_time_ns() -> i64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }

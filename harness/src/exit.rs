@@ -22,7 +22,7 @@ pub const USAGE: u8 = 254;
 pub const HARNESS_ERROR: u8 = 255;
 
 /// Returns the exit code for a verdict. An interruption overrides every verdict except `Invalid`.
-pub fn of_verdict(verdict: Verdict, interrupted: bool) -> u8 {
+pub fn code_for_verdict(verdict: Verdict, interrupted: bool) -> u8 {
     match verdict {
         Verdict::Invalid => INVALID,
         _ if interrupted => INTERRUPTED,
@@ -34,7 +34,7 @@ pub fn of_verdict(verdict: Verdict, interrupted: bool) -> u8 {
 }
 
 /// Returns the exit code for an error: 254 for a usage error, 255 otherwise.
-pub fn of_error(error: &anyhow::Error) -> u8 {
+pub fn code_for_error(error: &anyhow::Error) -> u8 {
     if error.downcast_ref::<UsageError>().is_some() { USAGE } else { HARNESS_ERROR }
 }
 
@@ -64,3 +64,7 @@ impl std::error::Error for UsageError {}
 pub fn usage(message: impl Into<String>, hint: impl Into<String>) -> anyhow::Error {
     UsageError { message: message.into(), hint: hint.into() }.into()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{code_for_error as of_error, code_for_verdict as of_verdict};

@@ -21,23 +21,24 @@
 
 pub(crate) mod build;
 pub(crate) mod campaign;
+mod checking;
 pub mod cli;
 pub mod client;
 pub(crate) mod codec;
+mod compat;
+pub(crate) mod deadline;
 pub mod doctor;
+pub(crate) mod download;
 pub(crate) mod exact;
 pub mod exit;
 pub(crate) mod image;
-mod judging;
 pub mod log;
 pub mod memory;
 mod model_program;
 pub(crate) mod options;
 pub(crate) mod pack;
 pub(crate) mod parse;
-pub(crate) mod patience;
 pub mod plan;
-pub(crate) mod release;
 pub mod report;
 pub mod results;
 pub mod run;

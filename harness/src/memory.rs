@@ -3,34 +3,34 @@
 //! The checker allocates in many places, mostly in dependencies, so failures are caught in the
 //! global allocator. All other commands and the nodes keep Rust's default behaviour.
 
-mod group;
+mod cgroup;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(crate) use self::group::watch as watch_limit;
+pub(crate) use self::cgroup::watch_cgroup_limit;
 use crate::exit;
 
 /// True if a failed allocation prints a message and exits instead of aborting.
-static IS_EXPLAINED: AtomicBool = AtomicBool::new(false);
+static EXIT_ON_OOM: AtomicBool = AtomicBool::new(false);
 
 /// Makes any later allocation failure print a message and exit with the code for `unknown`.
-pub(crate) fn explain_refusals() {
-    IS_EXPLAINED.store(true, Ordering::Relaxed);
+pub(crate) fn enable_oom_message() {
+    EXIT_ON_OOM.store(true, Ordering::Relaxed);
 }
 
 /// The system allocator, with an optional message on allocation failure. Only the binary installs
 /// it, so that users of the library keep their own allocator.
 #[derive(Debug)]
-pub struct Explained;
+pub struct OomReportingAllocator;
 
 // SAFETY: each method forwards its arguments to the system allocator and returns its result. The
 // handling of a null pointer neither allocates nor unwinds.
 #[allow(unsafe_code)]
-unsafe impl GlobalAlloc for Explained {
+unsafe impl GlobalAlloc for OomReportingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        unsafe { explained(System.alloc(layout), layout.size()) }
+        unsafe { check_allocation(System.alloc(layout), layout.size()) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
@@ -38,47 +38,47 @@ unsafe impl GlobalAlloc for Explained {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        unsafe { explained(System.alloc_zeroed(layout), layout.size()) }
+        unsafe { check_allocation(System.alloc_zeroed(layout), layout.size()) }
     }
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        unsafe { explained(System.realloc(memory, layout, size), size) }
+        unsafe { check_allocation(System.realloc(memory, layout, size), size) }
     }
 }
 
 #[inline]
-fn explained(memory: *mut u8, size: usize) -> *mut u8 {
-    if memory.is_null() && IS_EXPLAINED.load(Ordering::Relaxed) {
-        end(size);
+fn check_allocation(memory: *mut u8, size: usize) -> *mut u8 {
+    if memory.is_null() && EXIT_ON_OOM.load(Ordering::Relaxed) {
+        exit_on_failed_allocation(size);
     }
     memory
 }
 
 /// Reports a failed allocation of `size` bytes and exits.
 #[cold]
-fn end(size: usize) -> ! {
+fn exit_on_failed_allocation(size: usize) -> ! {
     let size = size.div_ceil(1 << 20);
-    end_with(format_args!("failed to allocate {size} MiB of memory"))
+    exit_out_of_memory(format_args!("failed to allocate {size} MiB of memory"))
 }
 
 /// Reports that the cgroup's memory limit was reached and exits.
-fn end_at_limit(limit: u64) -> ! {
-    end_with(format_args!("the memory limit of {} MiB was reached", limit >> 20))
+fn exit_at_cgroup_limit(limit: u64) -> ! {
+    exit_out_of_memory(format_args!("the memory limit of {} MiB was reached", limit >> 20))
 }
 
 /// Prints the out-of-memory message and exits, without allocating.
-fn end_with(why: std::fmt::Arguments<'_>) -> ! {
+fn exit_out_of_memory(reason: std::fmt::Arguments<'_>) -> ! {
     let mut text = [0; 512];
     let length = text.len();
-    let mut left = &mut text[..];
+    let mut unwritten = &mut text[..];
     // The message fits the buffer, and a truncated one would still be useful.
     let _ = write!(
-        left,
-        "error: {why}, so the history was not checked\nhint: checking needs up to four times the \
+        unwritten,
+        "error: {reason}, so the history was not checked\nhint: checking needs up to four times the \
          size of the file in memory; raise the limit (`ulimit -v`, `docker run --memory`), or \
          check the start of the file: `head -n 1000000 FILE | squall check -`\n"
     );
-    let length = length - left.len();
+    let length = length - unwritten.len();
     // SAFETY: the buffer is local, and `_exit` runs no exit handlers, which might need a held lock.
     #[allow(unsafe_code)]
     unsafe {
@@ -86,3 +86,7 @@ fn end_with(why: std::fmt::Arguments<'_>) -> ! {
         libc::_exit(exit::UNKNOWN.into())
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::OomReportingAllocator as Explained;

@@ -5,11 +5,12 @@
 //! dropped later and recorded in `resolved.json`, so a seed gives the same schedule everywhere. All
 //! random choices are made here; at run time, only roles such as the leader are resolved to nodes.
 
+mod defaults;
 pub(crate) mod feeds;
 mod injections;
 mod kinds;
 mod mixed;
-mod orders;
+mod node_order;
 mod replay;
 pub mod schedule;
 mod script;
@@ -20,7 +21,6 @@ pub(crate) mod tests;
 mod text;
 mod timing;
 pub(crate) mod upgrade;
-mod usual;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,35 +30,37 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::{LATENCY_US, OUTSIDE_THE_FAULT_MODEL};
 use squall_checker::sorting;
-use squall_nemeses::disk::Rules;
-use squall_nemeses::links::Abilities;
-use squall_nemeses::{Fault, FaultInfo, Ground, Mechanism, NetworkKind, Struck, Topology};
-use squall_workloads::Retry;
+use squall_nemeses::disk::DurabilityRules;
+use squall_nemeses::link_control::ShapingCapabilities;
+use squall_nemeses::{
+    ClusterLayout, Fault, FaultInfo, FaultMechanism, NetworkKind, RecordedTargets, Topology,
+};
+use squall_workloads::RetryPolicy;
 
-pub use self::kinds::{impossible, left_out};
-pub(crate) use self::mixed::{LastPart, MIXED, POSTED};
-pub use self::mixed::{Mixed, OpenPart};
-use self::schedule::Recipe;
-pub use self::script::{Scripted, Word};
-pub(crate) use self::settings::PLAN;
-pub use self::site::only_cuts;
-pub(crate) use self::timing::FINAL;
-pub use self::timing::Timing;
+pub use self::kinds::{omission_reason, unsupported_reason};
+pub(crate) use self::mixed::{FinalReadPart, MIXED, PINNED_CLIENTS_FIELD};
+pub use self::mixed::{MixedWorkload, OpenWorkloadPart};
+use self::schedule::ScheduleRecipe;
+pub use self::script::{ScriptedFunction, ScriptedOperation};
+pub(crate) use self::settings::PLAN_FIELD;
+pub use self::site::why_links_cannot_degrade;
+pub(crate) use self::timing::FINAL_PHASE;
+pub use self::timing::RunTiming;
 pub use self::workload::{OpenWorkload, WorkloadPlan};
 pub use crate::client::Bind;
 pub use crate::parse::fault::fault_info;
-use crate::plan::schedule::when::When;
+use crate::plan::schedule::trigger::FaultTrigger;
 pub use crate::sandbox::overlay::{OVERLAY, Overlay};
 pub use crate::seed::monotonic_offsets_s;
-use crate::systems::program::Program;
+use crate::systems::program::TestedProgram;
 use crate::systems::{System, SystemPlan};
 
 /// Default limit on spare nodes: enough that most joining nodes are new, and few enough to be
 /// cheap.
-pub const SPARES_USUAL: u32 = 4;
+pub const SPARES_DEFAULT: u32 = 4;
 
 /// Default number of keys per client group that stay in use for the whole fault phase.
-pub const LASTING_KEYS_USUAL: u32 = 1;
+pub const LASTING_KEYS_DEFAULT: u32 = 1;
 
 /// Maximum number of spare nodes. The Raft trace checks support 64 nodes, and each spare needs a
 /// namespace and takes part in every probe.
@@ -69,7 +71,7 @@ pub const SPARES_MAX: u32 = 16;
 pub const INJECTIONS_MAX: usize = 100_000;
 
 /// History header field that holds the isolation level guaranteed by a transactional system.
-pub(crate) const PROMISES: &str = "promises";
+pub(crate) const GUARANTEED_LEVEL_FIELD: &str = "promises";
 
 /// Version of the plan format, stored in `squall_plan`.
 pub const FORMAT: u32 = 1;
@@ -81,13 +83,13 @@ pub struct Plan {
     /// Version of the plan format.
     pub squall_plan: u32,
     /// Version of Squall that generated the plan. Defaults to the current version.
-    #[serde(default = "this_version")]
+    #[serde(default = "current_version")]
     pub version: String,
     /// The seed from which the plan was generated.
     pub seed: u64,
     /// Name of the random number generator, so that another program can reproduce the random
     /// choices.
-    #[serde(default = "this_generator")]
+    #[serde(default = "current_generator")]
     pub generator: String,
     /// The system under test.
     pub system: SystemPlan,
@@ -102,14 +104,14 @@ pub struct Plan {
     pub feeds: u32,
     /// An explicit list of all client operations, used instead of generating them from the seed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub script: Vec<Scripted>,
+    pub script: Vec<ScriptedOperation>,
     /// How a client chooses the node that it sends operations to. Defaults to `follow` for raft and
     /// to `node` for other systems.
     #[serde(default)]
     pub bind: Bind,
     /// Durations of the run's phases. Defaults to the durations of `--time 15s`.
     #[serde(default)]
-    pub timing: Timing,
+    pub timing: RunTiming,
     /// Number of spare nodes that faults can add to the cluster. Spares are numbered after the
     /// initial members.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -117,7 +119,7 @@ pub struct Plan {
     /// The rules for when data on a node's disk counts as durable. Defaults to the rules that the
     /// system relies on.
     #[serde(default)]
-    pub disk_rules: Rules,
+    pub disk_rules: DurabilityRules,
     /// The racks, zones and regions that the nodes are in, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<Topology>,
@@ -143,11 +145,11 @@ pub struct Plan {
     pub schedule: Vec<Injection>,
 }
 
-fn this_version() -> String {
+fn current_version() -> String {
     crate::build::ID.into()
 }
 
-fn this_generator() -> String {
+fn current_generator() -> String {
     "chacha8".into()
 }
 
@@ -170,13 +172,13 @@ pub struct Injection {
     /// The event that triggers the fault, if any. The fault is skipped if the event occurs too late
     /// for the fault to last its full duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub when: Option<When>,
+    pub when: Option<FaultTrigger>,
     /// The fault to inject.
     pub fault: Fault,
     /// The nodes that this fault targeted in the run being replayed. The replay targets the same
     /// nodes, regardless of their current roles, and makes no new choices.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub struck: Option<Struck>,
+    pub struck: Option<RecordedTargets>,
 }
 
 /// The inputs from which a plan is generated.
@@ -191,9 +193,9 @@ pub struct Options {
     /// Policy by which clients choose a node.
     pub bind: Bind,
     /// Durations of the run's phases.
-    pub timing: Timing,
+    pub timing: RunTiming,
     /// Fault kinds, with their timing and intensity.
-    pub faults: Recipe,
+    pub faults: ScheduleRecipe,
     /// The requested network back end, if any.
     pub network: Option<NetworkKind>,
     /// True if packets are to be captured to files.
@@ -209,7 +211,7 @@ impl Plan {
     ///
     /// # Errors
     /// A message if the fault kinds do not fit into the schedule.
-    pub fn draw(options: Options) -> Result<Plan, String> {
+    pub fn generate(options: Options) -> Result<Plan, String> {
         let Options {
             seed,
             system,
@@ -222,33 +224,34 @@ impl Plan {
             mut topology,
             spares,
         } = options;
-        let mut schedule = schedule::draw(seed, (&system, topology.as_ref()), &timing, &faults)?;
-        let taken = schedule.iter().map(|injection| injection.fault.takes_spares());
-        let spares = spares.unwrap_or_else(|| taken.sum::<u32>().min(SPARES_USUAL));
+        let mut schedule =
+            schedule::generate(seed, (&system, topology.as_ref()), &timing, &faults)?;
+        let spares_needed = schedule.iter().map(|injection| injection.fault.n_spares_needed());
+        let spares = spares.unwrap_or_else(|| spares_needed.sum::<u32>().min(SPARES_DEFAULT));
         for injection in &mut schedule {
             injection.fault.limit_spares(spares);
         }
         if let Some(topology) = &mut topology {
             let names = node_names(system.nodes() + spares);
-            topology.place_more(&names[system.nodes() as usize..]);
+            topology.add_nodes(&names[system.nodes() as usize..]);
         }
-        let drawn: BTreeSet<&str> =
-            sorting::set(schedule.iter().map(|injection| injection.fault.kind()));
-        let appears = |kind: &String| drawn.contains(kind.as_str());
+        let scheduled: BTreeSet<&str> =
+            sorting::collect_set(schedule.iter().map(|injection| injection.fault.kind()));
+        let appears = |kind: &String| scheduled.contains(kind.as_str());
         Ok(Plan {
             squall_plan: FORMAT,
-            version: this_version(),
+            version: current_version(),
             seed,
-            generator: this_generator(),
+            generator: current_generator(),
             system,
             workload,
-            lasting_keys: LASTING_KEYS_USUAL,
+            lasting_keys: LASTING_KEYS_DEFAULT,
             feeds: 0,
             script: Vec::new(),
             bind,
             timing,
             spares,
-            disk_rules: Rules::default(),
+            disk_rules: DurabilityRules::default(),
             topology,
             balancer: false,
             overlay: None,
@@ -261,28 +264,28 @@ impl Plan {
 
     /// Returns true if the run needs Squall's FUSE disks, for a disk fault or an fsync trigger.
     pub fn needs_disks(&self) -> bool {
-        let of_disks =
-            |kind: &str| fault_info(kind).is_ok_and(|info| info.mechanism == Mechanism::Disks);
-        self.holds_fsyncs() || self.kinds().into_iter().any(of_disks)
+        let is_disk_fault =
+            |kind: &str| fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Disks);
+        self.has_fsync_triggers() || self.fault_kinds().into_iter().any(is_disk_fault)
     }
 
     /// Returns true if any fault is triggered by an fsync.
-    pub fn holds_fsyncs(&self) -> bool {
-        self.whens().any(When::is_of_disks)
+    pub fn has_fsync_triggers(&self) -> bool {
+        self.triggers().any(FaultTrigger::is_disk_event)
     }
 
     /// Returns true if any fault is triggered at the least-tested crash point.
     pub fn has_crash_points(&self) -> bool {
-        self.whens().any(|when| *when == (When::CrashPoint {}))
+        self.triggers().any(|when| *when == (FaultTrigger::CrashPoint {}))
     }
 
     /// Returns true if any fault is triggered by a packet, which requires the `switch` network.
-    pub fn holds_packets(&self) -> bool {
-        self.whens().any(When::is_of_packets)
+    pub fn has_packet_triggers(&self) -> bool {
+        self.triggers().any(FaultTrigger::is_packet_event)
     }
 
     /// Returns the triggers of all injections that have one.
-    fn whens(&self) -> impl Iterator<Item = &When> {
+    fn triggers(&self) -> impl Iterator<Item = &FaultTrigger> {
         self.schedule.iter().filter_map(|injection| injection.when.as_ref())
     }
 
@@ -290,7 +293,7 @@ impl Plan {
     /// final choice is made at run time.
     pub fn network_kind(&self) -> NetworkKind {
         let needs_switch =
-            self.pcap || self.holds_packets() || self.has_latency() || self.has_bad_links();
+            self.pcap || self.has_packet_triggers() || self.has_latency() || self.has_link_faults();
         match self.network {
             Some(kind) => kind,
             None if needs_switch => NetworkKind::Switch,
@@ -299,21 +302,24 @@ impl Plan {
     }
 
     /// Returns true if the schedule has a link fault other than a partition, such as delay or loss.
-    pub fn has_bad_links(&self) -> bool {
-        !self.bad_link_kinds().is_empty()
+    pub fn has_link_faults(&self) -> bool {
+        !self.link_fault_kinds().is_empty()
     }
 
     /// Returns the scheduled kinds of link faults other than partitions.
-    pub fn bad_link_kinds(&self) -> BTreeSet<&'static str> {
+    pub fn link_fault_kinds(&self) -> BTreeSet<&'static str> {
         let faults = self.schedule.iter().map(|injection| &injection.fault);
-        faults.filter(|fault| fault.mechanism() == Mechanism::Links).map(Fault::kind).collect()
+        faults.filter(|fault| fault.mechanism() == FaultMechanism::Links).map(Fault::kind).collect()
     }
 
     /// Returns the scheduled fault kinds that a `kernel` network with `abilities` cannot inject,
     /// each with the reason.
-    pub fn refused_by(&self, abilities: &Abilities) -> BTreeMap<String, String> {
+    pub fn unsupported_link_faults(
+        &self,
+        abilities: &ShapingCapabilities,
+    ) -> BTreeMap<String, String> {
         let refused = self.schedule.iter().filter_map(|injection| {
-            let why = abilities.refuses(&injection.fault.quality()?)?;
+            let why = abilities.unsupported_reason(&injection.fault.quality()?)?;
             let why =
                 format!("`--network kernel` cannot inject this fault on this machine ({why})");
             Some((injection.fault.kind().to_owned(), why))
@@ -327,18 +333,21 @@ impl Plan {
     }
 
     /// Returns the fault kinds that are requested or scheduled.
-    pub fn kinds(&self) -> BTreeSet<&str> {
+    pub fn fault_kinds(&self) -> BTreeSet<&str> {
         let scheduled = self.schedule.iter().map(|injection| injection.fault.kind());
         self.requested.iter().map(String::as_str).chain(scheduled).collect()
     }
 
     /// Returns true if any fault is triggered by an event in the nodes' traces.
     pub fn needs_gates(&self) -> bool {
-        self.whens().any(When::is_traced)
+        self.triggers().any(FaultTrigger::needs_traces)
     }
 
     /// Removes the given fault kinds from the plan. The other injections keep their times.
-    pub fn leave_out<K: Ord + std::borrow::Borrow<str>, V>(&mut self, kinds: &BTreeMap<K, V>) {
+    pub fn remove_fault_kinds<K: Ord + std::borrow::Borrow<str>, V>(
+        &mut self,
+        kinds: &BTreeMap<K, V>,
+    ) {
         self.requested.retain(|kind| !kinds.contains_key(kind.as_str()));
         self.schedule.retain(|injection| !kinds.contains_key(injection.fault.kind()));
     }
@@ -355,8 +364,8 @@ impl Plan {
     }
 
     /// Returns true if the schedule has a clock fault, so that nodes need adjustable clocks.
-    pub fn moves_clocks(&self) -> bool {
-        self.schedule.iter().any(|injection| injection.fault.mechanism() == Mechanism::Clocks)
+    pub fn has_clock_faults(&self) -> bool {
+        self.schedule.iter().any(|injection| injection.fault.mechanism() == FaultMechanism::Clocks)
     }
 
     /// Instantiates the workload, which then generates the clients' operations.
@@ -372,43 +381,49 @@ impl Plan {
     /// # Errors
     /// Those of [`SystemPlan::open`].
     pub(crate) fn open_system(&self) -> anyhow::Result<Box<dyn System>> {
-        self.open_program(None)
+        self.open_system_with_program(None)
     }
 
     /// Like `open_system`, but runs `program` if one is given.
     ///
     /// # Errors
     /// Those of [`SystemPlan::open`].
-    pub(crate) fn open_program(
+    pub(crate) fn open_system_with_program(
         &self,
-        program: Option<&Program>,
+        program: Option<&TestedProgram>,
     ) -> anyhow::Result<Box<dyn System>> {
-        self.system.open_program(self.latency_us().div_ceil(1_000), program)
+        self.system.open_with_program(self.max_latency_us().div_ceil(1_000), program)
     }
 
     /// Returns the effective retry policy. Idempotent retries become blind ones if the store has no
     /// idempotency keys.
-    pub fn retry(&self) -> Retry {
+    pub fn retry(&self) -> RetryPolicy {
         match self.workload.options().retry {
-            Retry::Idempotent if !self.system.settings().has_idempotency_keys() => Retry::Blind,
+            RetryPolicy::Idempotent if !self.system.settings().has_idempotency_keys() => {
+                RetryPolicy::Blind
+            }
             retry => retry,
         }
     }
 
     /// Returns the highest one-way latency between two nodes in the absence of faults.
-    fn latency_us(&self) -> u64 {
-        self.topology.as_ref().map_or(0, Topology::farthest_us)
+    fn max_latency_us(&self) -> u64 {
+        self.topology.as_ref().map_or(0, Topology::max_latency_us)
     }
 
     /// Returns the additional fields for the history header. `n_clients` includes the final
     /// readers.
-    pub(crate) fn header_extra(&self, seats: u32) -> serde_json::Map<String, serde_json::Value> {
-        let mut extra = self.system.header_extra(seats, !self.workload.options().retry.is_none());
-        if self.latency_us() > 0 {
-            extra.insert(LATENCY_US.into(), self.latency_us().into());
+    pub(crate) fn header_extra(
+        &self,
+        n_clients: u32,
+    ) -> serde_json::Map<String, serde_json::Value> {
+        let mut extra =
+            self.system.extra_header_fields(n_clients, !self.workload.options().retry.is_none());
+        if self.max_latency_us() > 0 {
+            extra.insert(LATENCY_US.into(), self.max_latency_us().into());
         }
-        extra.extend(self.says_of_workloads(seats));
-        extra.extend(feeds::not_promised(self));
+        extra.extend(self.workload_header_fields(n_clients));
+        extra.extend(feeds::disclaimers_header_field(self));
         let outside = self.outside_the_fault_model();
         if !outside.is_empty() {
             extra.insert(OUTSIDE_THE_FAULT_MODEL.into(), outside.into());
@@ -420,13 +435,13 @@ impl Plan {
     pub fn outside_the_fault_model(&self) -> Vec<&str> {
         // A system that relies on a journalling file system gives no guarantees under strict POSIX
         // rules.
-        let is_too_strict =
-            self.disk_rules == Rules::PosixStrict && self.system.disk_rules() != Rules::PosixStrict;
+        let is_too_strict = self.disk_rules == DurabilityRules::PosixStrict
+            && self.system.disk_rules() != DurabilityRules::PosixStrict;
         let is_outside = |info: &FaultInfo| {
-            let disclaims = self.system.settings().disclaims_kind(info).is_some();
-            info.is_beyond_promises()
+            let disclaims = self.system.settings().unsupported_fault_reason(info).is_some();
+            info.is_outside_fault_model()
                 || disclaims
-                || (is_too_strict && info.mechanism == Mechanism::Disks)
+                || (is_too_strict && info.mechanism == FaultMechanism::Disks)
         };
         let outside = |kind: &&String| fault_info(kind).is_ok_and(is_outside);
         self.requested.iter().filter(outside).map(String::as_str).collect()
@@ -443,19 +458,19 @@ impl Plan {
                 self.squall_plan
             ));
         }
-        if self.generator != this_generator() {
+        if self.generator != current_generator() {
             return Err(format!(
                 "the plan was made with the random number generator `{}` (field `generator`), but \
                  this version of Squall uses {}",
                 self.generator,
-                this_generator()
+                current_generator()
             ));
         }
         self.system.validate()?;
         self.open_workload()?;
-        self.workload.fits(&self.system)?;
-        feeds::fit(self)?;
-        if !self.script.is_empty() && self.workload.has_more_than_objects() {
+        self.workload.check_supported_by(&self.system)?;
+        feeds::validate_feeds(self)?;
+        if !self.script.is_empty() && self.workload.is_transactional_or_mixed() {
             let workload = self.workload.name();
             return Err(format!(
                 "the plan's `script` contains single-key operations, but the workload \
@@ -480,7 +495,7 @@ impl Plan {
             );
         }
         for name in &self.requested {
-            if let Some(why) = impossible(fault_info(name)?, &self.system, self.site()) {
+            if let Some(why) = unsupported_reason(fault_info(name)?, &self.system, self.site()) {
                 return Err(format!("`requested` lists the fault `{name}`: {why}"));
             }
         }
@@ -491,7 +506,7 @@ impl Plan {
                     .into(),
             );
         }
-        if self.holds_packets() && self.network_kind() == NetworkKind::Kernel {
+        if self.has_packet_triggers() && self.network_kind() == NetworkKind::Kernel {
             return Err(
                 "`before-packet`: this trigger needs the network back end `switch`; remove \
                  `network` from the plan to select it automatically"
@@ -503,7 +518,7 @@ impl Plan {
         self.validate_site(&all)?;
         let (members, spares) = all.split_at(self.system.nodes() as usize);
         let nodes = members.to_vec();
-        let ground = Ground { nodes: &nodes, spares, topology: self.topology.as_ref() };
+        let ground = ClusterLayout { nodes: &nodes, spares, topology: self.topology.as_ref() };
         if self.schedule.len() > INJECTIONS_MAX {
             let n_injections = self.schedule.len();
             return Err(format!(
@@ -529,3 +544,12 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 pub fn node_names(count: u32) -> Vec<String> {
     (1..=count).map(|number| format!("n{number}")).collect()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    LASTING_KEYS_DEFAULT as LASTING_KEYS_USUAL, MixedWorkload as Mixed,
+    OpenWorkloadPart as OpenPart, RunTiming as Timing, SPARES_DEFAULT as SPARES_USUAL,
+    ScriptedFunction as Word, ScriptedOperation as Scripted, omission_reason as left_out,
+    unsupported_reason as impossible, why_links_cannot_degrade as only_cuts,
+};

@@ -30,26 +30,26 @@ use std::path::{Path, PathBuf};
 use chrono::{DateTime, Utc};
 use flate2::read::MultiGzDecoder;
 
-pub use self::elsewhere::parts;
 pub use self::error::ResultsError;
-pub(crate) use self::error::results_error;
-pub use self::input::{Input, STANDARD_INPUT, open};
-pub use self::page::{Page, Picture};
-pub use self::store::JudgementFiles;
+pub(crate) use self::error::results_error_to_anyhow;
+pub use self::external::history_files;
+pub use self::input::{CheckInput, STANDARD_INPUT, open};
+pub use self::page::{DiagramFiles, RenderedReport};
+pub use self::store::CheckResultFiles;
 
 pub(crate) mod coverage;
-mod elsewhere;
 mod error;
+mod external;
 pub(crate) mod group;
 mod input;
-pub(crate) mod left;
-mod moved;
 mod page;
+mod relocate;
+pub(crate) mod saved_verdict;
 mod sparse;
 mod store;
-pub(crate) mod stored;
 #[cfg(test)]
 mod tests;
+pub(crate) mod versioned_json;
 
 /// Name of the symbolic link to the newest run in a results directory.
 pub const LATEST: &str = "latest";
@@ -67,11 +67,11 @@ const NAME_CHARS_MAX: usize = 80;
 /// The directory of one run. Its methods return the paths of the run's files, and access the disk
 /// only where documented.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunFolder {
+pub struct RunDirectory {
     root: PathBuf,
 }
 
-impl RunFolder {
+impl RunDirectory {
     /// Creates the directory `<UTC time>-<system>-seed<seed>[-k]` in `out_dir`, which is created if
     /// needed, and points `latest` at it.
     ///
@@ -82,8 +82,8 @@ impl RunFolder {
     /// [`ResultsError::Io`] for a full or failing disk. A failure to replace `latest` (for example,
     /// on a file system without symbolic links) is only logged, because the link is just a
     /// convenience.
-    pub fn create(out_dir: &Path, system: &str, seed: u64) -> Result<RunFolder, ResultsError> {
-        RunFolder::create_at(out_dir, system, seed, Utc::now())
+    pub fn create(out_dir: &Path, system: &str, seed: u64) -> Result<RunDirectory, ResultsError> {
+        RunDirectory::create_at(out_dir, system, seed, Utc::now())
     }
 
     fn create_at(
@@ -91,28 +91,32 @@ impl RunFolder {
         system: &str,
         seed: u64,
         started: DateTime<Utc>,
-    ) -> Result<RunFolder, ResultsError> {
+    ) -> Result<RunDirectory, ResultsError> {
         fs::create_dir_all(out_dir).map_err(|cause| ResultsError::new(out_dir, cause))?;
-        let name = format!("{}-{}-seed{seed}", started.format("%Y%m%dT%H%M%SZ"), safe_name(system));
-        let root = take_free_name(out_dir, &name)?;
-        let folder = RunFolder { root };
-        fs::create_dir(folder.nodes())
-            .map_err(|cause| ResultsError::new(&folder.nodes(), cause))?;
-        if let Err(error) = folder.become_latest(out_dir) {
+        let name = format!(
+            "{}-{}-seed{seed}",
+            started.format("%Y%m%dT%H%M%SZ"),
+            sanitize_file_name(system)
+        );
+        let root = create_unique_dir(out_dir, &name)?;
+        let run_dir = RunDirectory { root };
+        fs::create_dir(run_dir.nodes())
+            .map_err(|cause| ResultsError::new(&run_dir.nodes(), cause))?;
+        if let Err(error) = run_dir.update_latest_link(out_dir) {
             tracing::warn!(%error, "cannot update the `latest` link; it still points to an older run");
         }
-        Ok(folder)
+        Ok(run_dir)
     }
 
     /// Points `out_dir/latest` at this directory. The link is replaced atomically by a rename.
-    fn become_latest(&self, out_dir: &Path) -> io::Result<()> {
+    fn update_latest_link(&self, out_dir: &Path) -> io::Result<()> {
         let Some(name) = self.root.file_name() else { return Ok(()) };
         // The run's name is unique, so no two runs use the same temporary link.
-        let beside = out_dir.join(format!(".latest-{}", name.to_string_lossy()));
-        std::os::unix::fs::symlink(name, &beside)?;
-        fs::rename(&beside, out_dir.join(LATEST)).inspect_err(|_| {
+        let temp_link = out_dir.join(format!(".latest-{}", name.to_string_lossy()));
+        std::os::unix::fs::symlink(name, &temp_link)?;
+        fs::rename(&temp_link, out_dir.join(LATEST)).inspect_err(|_| {
             // Best effort: the error that matters is the rename's.
-            let _ = fs::remove_file(&beside);
+            let _ = fs::remove_file(&temp_link);
         })
     }
 
@@ -125,26 +129,30 @@ impl RunFolder {
         if fs::canonicalize(out_dir.join(LATEST)).is_ok() {
             return;
         }
-        let _ = match RunFolder::newest(out_dir, |run| run.plan().is_file()) {
-            Some(before) => before.become_latest(out_dir),
+        let _ = match RunDirectory::find_newest(out_dir, |run| run.plan().is_file()) {
+            Some(previous) => previous.update_latest_link(out_dir),
             None => fs::remove_file(out_dir.join(LATEST)),
         };
     }
 
     /// Returns the newest run in `out_dir` that satisfies `predicate`.
-    pub(crate) fn newest(out_dir: &Path, is_it: impl Fn(&RunFolder) -> bool) -> Option<RunFolder> {
+    pub(crate) fn find_newest(
+        out_dir: &Path,
+        predicate: impl Fn(&RunDirectory) -> bool,
+    ) -> Option<RunDirectory> {
         let entries = fs::read_dir(out_dir).into_iter().flatten().flatten();
-        let folders = entries.filter(|entry| entry.file_name() != LATEST);
-        let mut runs: Vec<RunFolder> = folders.map(|entry| RunFolder::at(entry.path())).collect();
+        let dirs = entries.filter(|entry| entry.file_name() != LATEST);
+        let mut runs: Vec<RunDirectory> =
+            dirs.map(|entry| RunDirectory::from_path(entry.path())).collect();
         // Directory names begin with the run's start time.
         runs.sort_by_key(|run| Reverse(run.name()));
-        runs.into_iter().find(is_it)
+        runs.into_iter().find(predicate)
     }
 
     /// Frees the disk space that nodes preallocated but did not use. Call it after they have
     /// exited.
     pub fn release_space(&self) {
-        if let Err(error) = sparse::make_holes(&self.nodes()) {
+        if let Err(error) = sparse::punch_holes(&self.nodes()) {
             tracing::debug!(%error, "cannot free the unused disk space that the nodes preallocated for their files");
         }
     }
@@ -154,25 +162,25 @@ impl RunFolder {
     ///
     /// # Errors
     /// As for [`RunDirectory::create`]. An existing directory gives [`ResultsError::NotWritable`].
-    pub fn create_exactly(path: &Path) -> Result<RunFolder, ResultsError> {
+    pub fn create_exactly(path: &Path) -> Result<RunDirectory, ResultsError> {
         fs::create_dir(path).map_err(|cause| ResultsError::new(path, cause))?;
-        let folder = RunFolder { root: path.to_path_buf() };
-        fs::create_dir(folder.nodes())
-            .map_err(|cause| ResultsError::new(&folder.nodes(), cause))?;
-        Ok(folder)
+        let run_dir = RunDirectory { root: path.to_path_buf() };
+        fs::create_dir(run_dir.nodes())
+            .map_err(|cause| ResultsError::new(&run_dir.nodes(), cause))?;
+        Ok(run_dir)
     }
 
     /// Creates the directory for an imported run, under `name` or a variant of it. Does not update
     /// `latest`.
-    pub(crate) fn create_named(out_dir: &Path, name: &str) -> Result<RunFolder, ResultsError> {
+    pub(crate) fn create_named(out_dir: &Path, name: &str) -> Result<RunDirectory, ResultsError> {
         fs::create_dir_all(out_dir).map_err(|cause| ResultsError::new(out_dir, cause))?;
-        Ok(RunFolder { root: take_free_name(out_dir, &safe_name(name))? })
+        Ok(RunDirectory { root: create_unique_dir(out_dir, &sanitize_file_name(name))? })
     }
 
     /// Wraps an existing run directory without checking that it exists. For example, the process
     /// inside the sandbox receives the path from its parent.
-    pub fn at(root: impl Into<PathBuf>) -> RunFolder {
-        RunFolder { root: root.into() }
+    pub fn from_path(root: impl Into<PathBuf>) -> RunDirectory {
+        RunDirectory { root: root.into() }
     }
 
     /// Returns the path of the run directory.
@@ -187,7 +195,7 @@ impl RunFolder {
 
     /// Returns the path to show in suggested commands. It resolves `latest`, which the next run
     /// changes.
-    pub fn typed(&self) -> PathBuf {
+    pub fn display_path(&self) -> PathBuf {
         // If the run was opened as `DIR/latest`, use the link's target.
         let own_name = fs::read_link(&self.root).ok().filter(|name| name.components().count() == 1);
         let path =
@@ -197,9 +205,9 @@ impl RunFolder {
 
     /// Like [`RunDirectory::display_path`], but for a file of this run, such as
     /// `DIR/RUN/witness.txt`.
-    pub fn as_typed(&self, file: &Path) -> PathBuf {
+    pub fn display_path_of(&self, file: &Path) -> PathBuf {
         file.strip_prefix(&self.root)
-            .map_or_else(|_| file.to_path_buf(), |inside| self.typed().join(inside))
+            .map_or_else(|_| file.to_path_buf(), |inside| self.display_path().join(inside))
     }
 
     /// Path of `plan.json`, the plan generated from the version, options and seed.
@@ -208,7 +216,7 @@ impl RunFolder {
     }
 
     /// Path of the directory with the recording of a run in an emulated machine.
-    pub(crate) fn exact(&self) -> PathBuf {
+    pub(crate) fn recording_dir(&self) -> PathBuf {
         self.root.join(EXACT)
     }
 
@@ -220,7 +228,7 @@ impl RunFolder {
 
     /// Path of `resolved.json`, the part of the plan that this machine and system support, with the
     /// chosen back ends.
-    pub fn resolved(&self) -> PathBuf {
+    pub fn resolved_plan(&self) -> PathBuf {
         self.root.join("resolved.json")
     }
 
@@ -235,7 +243,7 @@ impl RunFolder {
     }
 
     /// Path of `rate.json`, the violation's reproduction rate as measured by `squall replay`.
-    pub fn rate(&self) -> PathBuf {
+    pub fn reproduction_rate(&self) -> PathBuf {
         self.root.join("rate.json")
     }
 
@@ -255,7 +263,7 @@ impl RunFolder {
     }
 
     /// Path of `examination.json`, the result of the client self-test.
-    pub(crate) fn examination(&self) -> PathBuf {
+    pub(crate) fn client_check_result(&self) -> PathBuf {
         self.root.join("examination.json")
     }
 
@@ -336,7 +344,7 @@ impl RunFolder {
 
     /// Path of the backing store of a node's disk. It exists only during a run with disk faults.
     pub fn disk(&self, id: &str) -> PathBuf {
-        self.disks().join(safe_name(id))
+        self.disks().join(sanitize_file_name(id))
     }
 
     /// Path of the directory with all disk backing stores. It is removed after the run, because the
@@ -346,18 +354,18 @@ impl RunFolder {
     }
 
     /// Returns the directory of the node `id`.
-    pub fn node(&self, id: &str) -> NodeFolder {
-        NodeFolder { root: self.nodes().join(safe_name(id)) }
+    pub fn node(&self, id: &str) -> NodeDirectory {
+        NodeDirectory { root: self.nodes().join(sanitize_file_name(id)) }
     }
 }
 
 /// One node's subdirectory of a run directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeFolder {
+pub struct NodeDirectory {
     root: PathBuf,
 }
 
-impl NodeFolder {
+impl NodeDirectory {
     /// Creates the node's directory and its data directory.
     ///
     /// # Errors
@@ -411,13 +419,13 @@ impl NodeFolder {
     }
 
     /// Path of `serving.json`, which identifies the program that served clients on this node.
-    pub(crate) fn serving(&self) -> PathBuf {
+    pub(crate) fn serving_program(&self) -> PathBuf {
         self.root.join("serving.json")
     }
 }
 
 /// Creates the first of `name`, `name-2`, `name-3`, … that does not exist, and returns its path.
-fn take_free_name(out_dir: &Path, name: &str) -> Result<PathBuf, ResultsError> {
+fn create_unique_dir(out_dir: &Path, name: &str) -> Result<PathBuf, ResultsError> {
     let mut path = out_dir.join(name);
     for attempt in 2..=NAME_ATTEMPTS {
         match fs::create_dir(&path) {
@@ -435,7 +443,7 @@ fn take_free_name(out_dir: &Path, name: &str) -> Result<PathBuf, ResultsError> {
 /// Converts `text` to a safe path component, replacing all but letters, digits, `.`, `_` and `-`
 /// with `-`. The result is never empty, `.` or `..`, because the name may come from an untrusted
 /// plan.
-fn safe_name(text: &str) -> String {
+fn sanitize_file_name(text: &str) -> String {
     let kept: String = text
         .chars()
         .take(NAME_CHARS_MAX)
@@ -445,3 +453,11 @@ fn safe_name(text: &str) -> String {
         .collect();
     if kept.starts_with('.') || kept.is_empty() { format!("_{kept}") } else { kept }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CheckInput as Input, CheckResultFiles as JudgementFiles, DiagramFiles as Picture,
+    NodeDirectory as NodeFolder, RenderedReport as Page, RunDirectory as RunFolder,
+    history_files as parts,
+};

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Returns a seed from the OS's RNG, limited to 32 bits so that it is easy to type.
-pub(crate) fn draw_seed() -> Result<u64> {
+pub(crate) fn random_seed() -> Result<u64> {
     let mut bytes = [0u8; 4];
     rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())
         .context("cannot generate a random seed")?;
@@ -27,10 +27,10 @@ pub(crate) fn derived_seed(first: u64, number: u64) -> u64 {
 
 /// Returns an independent RNG for each `purpose`, so that sampling more in one place does not
 /// change results elsewhere. Only the first 24 bytes of `purpose` are used.
-pub fn generator(seed: u64, concern: &str) -> ChaCha8Rng {
+pub fn generator(seed: u64, purpose: &str) -> ChaCha8Rng {
     let mut key = [0u8; 32];
     key[..8].copy_from_slice(&seed.to_le_bytes());
-    for (slot, byte) in key[8..].iter_mut().zip(concern.bytes()) {
+    for (slot, byte) in key[8..].iter_mut().zip(purpose.bytes()) {
         *slot = byte;
     }
     ChaCha8Rng::from_seed(key)

@@ -16,24 +16,24 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
 /// Receives this process's signals through a `signalfd`. Must be created before any thread starts.
-pub struct Signals(SignalFd);
+pub struct SignalReceiver(SignalFd);
 
 /// How a child process exited.
-pub struct Ended {
+pub struct ChildExit {
     /// The child's exit status.
     pub status: ExitStatus,
     /// Whether the child was asked to stop because of a signal.
     pub interrupted: bool,
 }
 
-impl Signals {
+impl SignalReceiver {
     /// Blocks SIGINT, SIGTERM, SIGHUP and SIGCHLD so that they can be read instead. An ignored
     /// SIGHUP (`nohup`) stays ignored. Also blocks SIGXFSZ, so that exceeding a file size limit is
     /// an error rather than fatal. Start children with [`spawn_unblocked`].
     ///
     /// # Errors
     /// If the signal mask cannot be set or the `signalfd` cannot be opened.
-    pub fn take() -> Result<Signals> {
+    pub fn install() -> Result<SignalReceiver> {
         let mut watched = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM, Signal::SIGCHLD]);
         if !is_ignored(Signal::SIGHUP) {
             watched.add(Signal::SIGHUP);
@@ -41,7 +41,7 @@ impl Signals {
         let mut blocked = watched;
         blocked.add(Signal::SIGXFSZ);
         blocked.thread_block().context("cannot block signals")?;
-        Ok(Signals(
+        Ok(SignalReceiver(
             SignalFd::with_flags(&watched, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
                 .context("cannot open a signalfd")?,
         ))
@@ -52,20 +52,24 @@ impl Signals {
     ///
     /// # Errors
     /// If waiting for or killing the child fails.
-    pub fn wait_for(&self, child: &mut Child, mut ask: impl FnMut(&mut Child)) -> Result<Ended> {
-        let mut asked_at: Option<Instant> = None;
+    pub fn wait_for(
+        &self,
+        child: &mut Child,
+        mut request_stop: impl FnMut(&mut Child),
+    ) -> Result<ChildExit> {
+        let mut requested_at: Option<Instant> = None;
         loop {
             if let Some(status) = child.try_wait().context("cannot wait for the child process")? {
-                return Ok(Ended { status, interrupted: asked_at.is_some() });
+                return Ok(ChildExit { status, interrupted: requested_at.is_some() });
             }
-            if asked_at.is_some_and(|at| at.elapsed() > STOP_GRACE) {
+            if requested_at.is_some_and(|at| at.elapsed() > STOP_GRACE) {
                 child.kill().context("cannot kill the child process")?;
             }
             for _ in 0..self.wait()? {
-                match asked_at {
+                match requested_at {
                     None => {
-                        asked_at = Some(Instant::now());
-                        ask(child);
+                        requested_at = Some(Instant::now());
+                        request_stop(child);
                     }
                     Some(_) => child.kill().context("cannot kill the child process")?,
                 }
@@ -83,19 +87,19 @@ impl Signals {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(error) => return Err(error).context("cannot wait for a signal"),
         }
-        self.came()
+        self.drain_stop_requests()
     }
 
     /// Returns the number of termination signals received since the last call, without blocking.
     ///
     /// # Errors
     /// If the signals cannot be read.
-    pub fn came(&self) -> Result<usize> {
-        let mut asked = 0;
+    pub fn drain_stop_requests(&self) -> Result<usize> {
+        let mut n_requests = 0;
         while let Some(signal) = self.0.read_signal().context("cannot read a signal")? {
-            asked += usize::from(signal.ssi_signo != Signal::SIGCHLD as u32);
+            n_requests += usize::from(signal.ssi_signo != Signal::SIGCHLD as u32);
         }
-        Ok(asked)
+        Ok(n_requests)
     }
 }
 
@@ -124,3 +128,7 @@ fn is_ignored(signal: Signal) -> bool {
         .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask >> (signal as u32 - 1) & 1 == 1)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ChildExit as Ended, SignalReceiver as Signals};

@@ -8,18 +8,18 @@ use std::pin::Pin;
 use tokio::task::{JoinError, JoinHandle};
 
 /// A boxed future that can move to another thread.
-pub(crate) type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type BoxedTask<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Spawns `future` as a Tokio task, boxing it to limit monomorphisation.
 pub(crate) fn spawn<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> JoinHandle<T> {
-    let work: Work<T> = Box::pin(future);
+    let work: BoxedTask<T> = Box::pin(future);
     tokio::spawn(work)
 }
 
 /// Runs a blocking closure on Tokio's blocking thread pool.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     let work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send> = Box::new(move || Box::new(work()));

@@ -20,19 +20,21 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::{Arguments, Trial};
 use requirements::skip;
-use squall::doctor::{Feature, Finding, Options, Report, examine, render, run_probe};
+use squall::doctor::{
+    DoctorReport, Feature, FeatureFinding, Options, probe_machine, render, run_probe,
+};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    match words[..] {
+    let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match args[..] {
         ["__probe", name] => println!("{}", serde_json::to_string(&run_probe(name)).unwrap()),
         ["__probe-of-linux-6.1", name] => {
             seccomp::refuse_shared_memory();
             println!("{}", serde_json::to_string(&run_probe(name)).unwrap());
         }
         ["__report"] => {
-            println!("{}", serde_json::to_string(&examine(&Options::default())).unwrap())
+            println!("{}", serde_json::to_string(&probe_machine(&Options::default())).unwrap())
         }
         ["__report", "without-unshare-and-mount"] => {
             seccomp::forbid(&[
@@ -41,13 +43,13 @@ fn main() -> ExitCode {
                 libc::SYS_mount,
                 libc::SYS_mount_setattr,
             ]);
-            println!("{}", serde_json::to_string(&examine(&Options::default())).unwrap());
+            println!("{}", serde_json::to_string(&probe_machine(&Options::default())).unwrap());
         }
         ["__report", "without-mount"] => {
             seccomp::forbid(&[libc::SYS_mount]);
-            println!("{}", serde_json::to_string(&examine(&Options::default())).unwrap());
+            println!("{}", serde_json::to_string(&probe_machine(&Options::default())).unwrap());
         }
-        ["__render"] => print!("{}", render(&examine(&Options::default()))),
+        ["__render"] => print!("{}", render(&probe_machine(&Options::default()))),
         _ => return run_tests(),
     }
     ExitCode::SUCCESS
@@ -96,10 +98,11 @@ fn run_tests() -> ExitCode {
 }
 
 fn examines_this_machine_and_leaves_nothing_behind() {
-    let before = traces();
-    let report = report_of(&mut own_program(&["__report"])).expect("runs as a plain child");
+    let before = host_resources();
+    let report =
+        run_for_report(&mut test_binary_command(&["__report"])).expect("runs as a plain child");
     let names: Vec<_> = report.findings.iter().map(|finding| finding.mechanism.as_str()).collect();
-    let catalogue: Vec<_> = Feature::ALL.iter().map(|mechanism| mechanism.name()).collect();
+    let catalogue: Vec<_> = Feature::ALL.iter().map(|feature| feature.name()).collect();
     assert_eq!(names, catalogue);
     for finding in &report.findings {
         assert!(
@@ -112,28 +115,28 @@ fn examines_this_machine_and_leaves_nothing_behind() {
     }
     let text = render(&report);
     assert!(text.lines().count() >= names.len() && !text.contains('\u{1b}'), "{text}");
-    assert_nothing_left(&before);
+    assert_no_leaks(&before);
 }
 
 /// Kills the doctor after 0, 5, 10 … ms, so that the kills land inside different probes.
 fn a_killed_examination_leaves_nothing_behind() {
-    let before = traces();
+    let before = host_resources();
     for delay_ms in (0..100).step_by(5) {
-        let mut patient = own_program(&["__report"]).stdout(Stdio::null()).spawn().unwrap();
+        let mut doctor = test_binary_command(&["__report"]).stdout(Stdio::null()).spawn().unwrap();
         let started = Instant::now();
         while started.elapsed() < Duration::from_millis(delay_ms)
-            && patient.try_wait().unwrap().is_none()
+            && doctor.try_wait().unwrap().is_none()
         {
             std::thread::yield_now();
         }
-        patient.kill().unwrap();
-        patient.wait().unwrap();
+        doctor.kill().unwrap();
+        doctor.wait().unwrap();
     }
-    assert_nothing_left(&before);
+    assert_no_leaks(&before);
 }
 
 fn an_unknown_probe_is_a_failure_and_no_panic() {
-    let output = own_program(&["__probe", "warp-drive"]).output().unwrap();
+    let output = test_binary_command(&["__probe", "warp-drive"]).output().unwrap();
     assert_eq!(
         String::from_utf8_lossy(&output.stdout).trim(),
         r#"{"fails":{"stage":"absent","step":"probe `warp-drive`","errno":null,"said":""}}"#
@@ -143,43 +146,47 @@ fn an_unknown_probe_is_a_failure_and_no_panic() {
 /// Linux before 6.2 refuses `CLONE_VM` after `unshare(CLONE_NEWTIME)`. The probe and real runs
 /// spawn their children with the same function.
 fn a_time_namespace_needs_no_child_that_shares_memory() {
-    let said = |verb: &str| {
-        let output = own_program(&[verb, "time-namespace"]).output().unwrap();
+    let run_as = |mode: &str| {
+        let output = test_binary_command(&[mode, "time-namespace"]).output().unwrap();
         String::from_utf8_lossy(&output.stdout).trim().to_owned()
     };
-    let here = said("__probe");
+    let here = run_as("__probe");
     if !here.contains("works") {
         return skip(&format!("no time namespaces: {here}"));
     }
-    assert_eq!(said("__probe-of-linux-6.1"), here);
+    assert_eq!(run_as("__probe-of-linux-6.1"), here);
 }
 
 fn names_the_limit_when_user_namespaces_are_used_up() {
     let script = "echo 0 > /proc/sys/user/max_user_namespaces && exec setpriv --bounding-set=-all --inh-caps=-all \"$0\" __report";
-    let Some(report) =
-        report_of(Command::new("unshare").args(["-Ur", "sh", "-c", script]).arg(own_path()))
-    else {
+    let Some(report) = run_for_report(
+        Command::new("unshare").args(["-Ur", "sh", "-c", script]).arg(test_binary_path()),
+    ) else {
         return;
     };
-    let finding = refused(&report, Feature::UserNamespace);
+    let finding = expect_unavailable(&report, Feature::UserNamespace);
     assert_eq!(finding.detail, "unshare(NEWUSER): No space left on device (ENOSPC)");
-    assert_eq!(commands(finding), ["sysctl -w user.max_user_namespaces=15000"]);
+    assert_eq!(remedy_commands(finding), ["sysctl -w user.max_user_namespaces=15000"]);
     assert!(!report.can_run && report.exit_code() == 255);
     assert_eq!(report.missing, ["user-namespace or plain-namespaces"]);
-    assert_eq!(refused(&report, Feature::Veth).detail, "not tested: needs user-namespace");
+    assert_eq!(
+        expect_unavailable(&report, Feature::Veth).detail,
+        "not tested: needs user-namespace"
+    );
 }
 
 fn names_the_container_flags_under_a_seccomp_filter() {
-    let report = report_of(&mut own_program(&["__report", "without-unshare-and-mount"]))
-        .expect("runs as a plain child");
-    let finding = refused(&report, Feature::UserNamespace);
+    let report =
+        run_for_report(&mut test_binary_command(&["__report", "without-unshare-and-mount"]))
+            .expect("runs as a plain child");
+    let finding = expect_unavailable(&report, Feature::UserNamespace);
     assert_eq!(finding.detail, "unshare(NEWUSER): Operation not permitted (EPERM)");
     assert!(
-        commands(finding).iter().any(|command| command.contains("run --privileged")),
+        remedy_commands(finding).iter().any(|command| command.contains("run --privileged")),
         "{finding:?}"
     );
     assert!(
-        commands(finding)
+        remedy_commands(finding)
             .iter()
             .any(|command| command.contains("--security-opt seccomp=unconfined")),
         "{finding:?}"
@@ -190,32 +197,35 @@ fn names_the_container_flags_under_a_seccomp_filter() {
 
 /// Mimics Ubuntu's AppArmor policy, under which a user namespace can be created but not used.
 fn a_refusal_after_unshare_is_found_by_the_mount() {
-    let report =
-        report_of(&mut own_program(&["__report", "without-mount"])).expect("runs as a plain child");
-    let finding = refused(&report, Feature::UserNamespace);
+    let report = run_for_report(&mut test_binary_command(&["__report", "without-mount"]))
+        .expect("runs as a plain child");
+    let finding = expect_unavailable(&report, Feature::UserNamespace);
     assert_eq!(finding.detail, "cannot make mounts private: Operation not permitted (EPERM)");
     assert_eq!(report.missing, ["user-namespace or plain-namespaces"]);
 }
 
 fn names_what_covers_proc() {
     let script = "mount --bind /dev/null /proc/cmdline && exec \"$0\" __report";
-    let Some(report) =
-        report_of(Command::new("unshare").args(["-Urm", "sh", "-c", script]).arg(own_path()))
-    else {
+    let Some(report) = run_for_report(
+        Command::new("unshare").args(["-Urm", "sh", "-c", script]).arg(test_binary_path()),
+    ) else {
         return;
     };
-    let finding = refused(&report, Feature::PidNamespace);
+    let finding = expect_unavailable(&report, Feature::PidNamespace);
     assert_eq!(finding.detail, "cannot mount /proc: Operation not permitted (EPERM)");
     if report.host.container.is_none() {
         assert!(
-            commands(finding)
+            remedy_commands(finding)
                 .iter()
                 .any(|command| command.contains("umount") && command.contains("/proc/cmdline")),
             "{finding:?}"
         );
     }
     assert_eq!(report.missing, ["pid-namespace"]);
-    assert_eq!(refused(&report, Feature::Forwarding).detail, "not tested: needs pid-namespace");
+    assert_eq!(
+        expect_unavailable(&report, Feature::Forwarding).detail,
+        "not tested: needs pid-namespace"
+    );
 }
 
 fn an_ordinary_user_is_told_how_to_open_the_devices() {
@@ -223,21 +233,22 @@ fn an_ordinary_user_is_told_how_to_open_the_devices() {
         return skip("becoming another user needs root");
     }
     let ids = ["--reuid", "65534", "--regid", "65534", "--clear-groups"];
-    let Some(report) = report_of(Command::new("setpriv").args(ids).arg(own_path()).arg("__report"))
+    let Some(report) =
+        run_for_report(Command::new("setpriv").args(ids).arg(test_binary_path()).arg("__report"))
     else {
         return;
     };
     assert_eq!(report.host.euid, 65534);
-    for (mechanism, device) in [(Feature::Tun, "/dev/net/tun"), (Feature::Fuse, "/dev/fuse")] {
-        let finding = report.finding(mechanism).unwrap();
+    for (feature, device) in [(Feature::Tun, "/dev/net/tun"), (Feature::Fuse, "/dev/fuse")] {
+        let finding = report.finding(feature).unwrap();
         let refused = finding.detail == format!("cannot open {device}: Permission denied (EACCES)");
         if refused && report.host.container.is_none() {
-            assert_eq!(commands(finding), [format!("sudo chmod 0666 {device}")]);
+            assert_eq!(remedy_commands(finding), [format!("sudo chmod 0666 {device}")]);
         }
     }
     assert!(!report.works(Feature::PlainNamespaces));
     assert!(
-        refused(&report, Feature::PlainNamespaces).mends.is_empty(),
+        expect_unavailable(&report, Feature::PlainNamespaces).mends.is_empty(),
         "a fall-back asks for nothing"
     );
 }
@@ -245,35 +256,38 @@ fn an_ordinary_user_is_told_how_to_open_the_devices() {
 /// Simulates a machine without iptables by hiding `/usr/sbin` and `/usr/local/sbin`.
 fn without_iptables_the_main_job_still_runs() {
     let script = "for folder in /usr/sbin /usr/local/sbin; do mount -t tmpfs none $folder; done; PATH=/usr/bin exec \"$0\" __report";
-    let Some(report) =
-        report_of(Command::new("unshare").args(["-Urm", "sh", "-c", script]).arg(own_path()))
-    else {
+    let Some(report) = run_for_report(
+        Command::new("unshare").args(["-Urm", "sh", "-c", script]).arg(test_binary_path()),
+    ) else {
         return;
     };
-    for mechanism in [Feature::IptablesLegacy, Feature::IptablesNft] {
-        let finding = refused(&report, mechanism);
-        assert_eq!(finding.detail, format!("{}-restore is missing", mechanism.name()));
-        assert!(commands(finding).iter().all(|command| command.contains("install")), "{finding:?}");
+    for feature in [Feature::IptablesLegacy, Feature::IptablesNft] {
+        let finding = expect_unavailable(&report, feature);
+        assert_eq!(finding.detail, format!("{}-restore is missing", feature.name()));
+        assert!(
+            remedy_commands(finding).iter().all(|command| command.contains("install")),
+            "{finding:?}"
+        );
     }
     assert!(!report.works(Feature::Nfqueue));
     let without_program =
-        [Feature::Nftables, Feature::PolicyRules].iter().any(|mechanism| report.works(*mechanism));
+        [Feature::Nftables, Feature::PolicyRules].iter().any(|feature| report.works(*feature));
     assert_eq!(report.can_run, without_program, "{:?}", report.missing);
 }
 
-fn own_path() -> std::path::PathBuf {
+fn test_binary_path() -> std::path::PathBuf {
     std::env::current_exe().unwrap()
 }
 
-fn own_program(arguments: &[&str]) -> Command {
-    let mut command = Command::new(own_path());
+fn test_binary_command(arguments: &[&str]) -> Command {
+    let mut command = Command::new(test_binary_path());
     command.args(arguments);
     command
 }
 
 /// Runs `command` and parses the doctor report it prints. Skips the test and returns `None` if this
 /// machine cannot run the command.
-fn report_of(command: &mut Command) -> Option<Report> {
+fn run_for_report(command: &mut Command) -> Option<DoctorReport> {
     let output = match command.stdin(Stdio::null()).output() {
         Ok(output) => output,
         Err(error) => {
@@ -290,21 +304,21 @@ fn report_of(command: &mut Command) -> Option<Report> {
     }
 }
 
-fn refused(report: &Report, mechanism: Feature) -> &Finding {
-    let finding = report.finding(mechanism).unwrap();
+fn expect_unavailable(report: &DoctorReport, feature: Feature) -> &FeatureFinding {
+    let finding = report.finding(feature).unwrap();
     assert!(!finding.works, "{finding:?}");
     finding
 }
 
-fn commands(finding: &Finding) -> Vec<&str> {
-    finding.mends.iter().map(|mend| mend.command.as_str()).collect()
+fn remedy_commands(finding: &FeatureFinding) -> Vec<&str> {
+    finding.mends.iter().map(|remedy| remedy.command.as_str()).collect()
 }
 
 /// Allows up to 10 s, because the children of a killed parent take a moment to exit.
-fn assert_nothing_left(before: &BTreeSet<String>) {
+fn assert_no_leaks(before: &BTreeSet<String>) {
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
-        let now = traces();
+        let now = host_resources();
         if now == *before {
             return;
         }
@@ -317,38 +331,39 @@ fn assert_nothing_left(before: &BTreeSet<String>) {
 }
 
 /// Lists the host resources that a probe could leak: mounts, interfaces, cgroups and processes.
-fn traces() -> BTreeSet<String> {
+fn host_resources() -> BTreeSet<String> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
-    let mut traces: BTreeSet<String> = mounts.lines().map(str::to_owned).collect();
-    traces.extend(names_in("/sys/class/net"));
-    let probes = names_in("/proc").into_iter().filter(|pid| is_probe(pid));
-    traces.extend(probes.map(|pid| format!("process {pid}")));
-    let mut folders: Vec<_> = mounts
+    let mut resources: BTreeSet<String> = mounts.lines().map(str::to_owned).collect();
+    resources.extend(entry_names("/sys/class/net"));
+    let probes = entry_names("/proc").into_iter().filter(|pid| is_probe(pid));
+    resources.extend(probes.map(|pid| format!("process {pid}")));
+    let mut dirs: Vec<_> = mounts
         .lines()
         .filter(|line| line.contains(" - cgroup"))
         .filter_map(|line| line.split(' ').nth(4))
         .map(str::to_owned)
         .collect();
-    while let Some(folder) = folders.pop() {
-        for name in names_in(&folder) {
+    while let Some(dir) = dirs.pop() {
+        for name in entry_names(&dir) {
             if name.starts_with("squall-doctor-") {
-                traces.insert(format!("{folder}/{name}"));
-            } else if std::path::Path::new(&folder).join(&name).is_dir() {
-                folders.push(format!("{folder}/{name}"));
+                resources.insert(format!("{dir}/{name}"));
+            } else if std::path::Path::new(&dir).join(&name).is_dir() {
+                dirs.push(format!("{dir}/{name}"));
             }
         }
     }
-    traces
+    resources
 }
 
 /// Returns whether `pid` is another process of this binary. Zombies have no `exe` and do not count.
 fn is_probe(pid: &str) -> bool {
     pid.parse() != Ok(std::process::id())
-        && std::fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program == own_path())
+        && std::fs::read_link(format!("/proc/{pid}/exe"))
+            .is_ok_and(|program| program == test_binary_path())
 }
 
-fn names_in(folder: &str) -> Vec<String> {
-    std::fs::read_dir(folder)
+fn entry_names(dir: &str) -> Vec<String> {
+    std::fs::read_dir(dir)
         .into_iter()
         .flatten()
         .flatten()
@@ -361,10 +376,10 @@ mod seccomp {
 
     /// Makes these system calls fail with EPERM in this process and its children.
     pub(super) fn forbid(forbidden: &[libc::c_long]) {
-        let load_number = filter(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0);
-        let compare = |(place, number): (usize, &libc::c_long)| {
-            let jump = u8::try_from(forbidden.len() - place).unwrap();
-            filter(
+        let load_number = bpf_instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0);
+        let compare = |(index, number): (usize, &libc::c_long)| {
+            let jump = u8::try_from(forbidden.len() - index).unwrap();
+            bpf_instruction(
                 libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
                 jump,
                 0,
@@ -372,12 +387,12 @@ mod seccomp {
             )
         };
         let refuse = libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
-        let answers = [libc::SECCOMP_RET_ALLOW, refuse]
-            .map(|answer| filter(libc::BPF_RET | libc::BPF_K, 0, 0, answer));
+        let actions = [libc::SECCOMP_RET_ALLOW, refuse]
+            .map(|action| bpf_instruction(libc::BPF_RET | libc::BPF_K, 0, 0, action));
         let mut program: Vec<_> = [load_number]
             .into_iter()
             .chain(forbidden.iter().enumerate().map(compare))
-            .chain(answers)
+            .chain(actions)
             .collect();
         install(&mut program);
     }
@@ -386,32 +401,37 @@ mod seccomp {
     /// `clone3`, so that call fails with ENOSYS and the C library falls back to `clone`.
     pub(super) fn refuse_shared_memory() {
         let load = |at: usize| {
-            filter(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, u32::try_from(at).unwrap())
+            bpf_instruction(
+                libc::BPF_LD | libc::BPF_W | libc::BPF_ABS,
+                0,
+                0,
+                u32::try_from(at).unwrap(),
+            )
         };
-        let is = |number: libc::c_long, jt: u8, jf: u8| {
-            filter(
+        let jump_if_equal = |number: libc::c_long, jt: u8, jf: u8| {
+            bpf_instruction(
                 libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K,
                 jt,
                 jf,
                 u32::try_from(number).unwrap(),
             )
         };
-        let answer = |answer: u32| filter(libc::BPF_RET | libc::BPF_K, 0, 0, answer);
+        let answer = |answer: u32| bpf_instruction(libc::BPF_RET | libc::BPF_K, 0, 0, answer);
         let fail = |errno: i32| answer(libc::SECCOMP_RET_ERRNO | errno.cast_unsigned());
         let shares = libc::CLONE_VM.cast_unsigned();
         install(&mut [
             load(std::mem::offset_of!(libc::seccomp_data, nr)),
-            is(libc::SYS_clone3, 5, 0),
-            is(libc::SYS_clone, 0, 2),
+            jump_if_equal(libc::SYS_clone3, 5, 0),
+            jump_if_equal(libc::SYS_clone, 0, 2),
             load(std::mem::offset_of!(libc::seccomp_data, args)),
-            filter(libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K, 1, 0, shares),
+            bpf_instruction(libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K, 1, 0, shares),
             answer(libc::SECCOMP_RET_ALLOW),
             fail(libc::EINVAL),
             fail(libc::ENOSYS),
         ]);
     }
 
-    fn filter(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
+    fn bpf_instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
         libc::sock_filter { code: u16::try_from(code).unwrap(), jt, jf, k }
     }
 

@@ -17,27 +17,27 @@ use std::time::{Duration, Instant};
 
 use squall::record::{Recorder, RecorderHandle, RunClock};
 use squall_checker::history::History;
-use squall_checker::history::operation::Function;
-use squall_workloads::{Argument, Operation, Outcome, Seen};
+use squall_checker::history::operation::OpFunction;
+use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue, OperationArgument};
 
-const CHILD: &str = "a_child_records_until_it_cannot";
-const FOLDER: &str = "SQUALL_TEST_RECORD_INTO";
-const BOUND: Duration = Duration::from_secs(30);
+const CHILD_TEST: &str = "a_child_records_until_it_cannot";
+const OUTPUT_DIR_VAR: &str = "SQUALL_TEST_RECORD_INTO";
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn history_in(folder: &Path) -> PathBuf {
-    folder.join("history.jsonl")
+fn history_path(dir: &Path) -> PathBuf {
+    dir.join("history.jsonl")
 }
 
 /// Runs four clients against one register until the recorder fails.
 #[test]
 #[ignore = "the entry point of a child process of other tests"]
 fn a_child_records_until_it_cannot() {
-    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+    let Some(dir) = std::env::var_os(OUTPUT_DIR_VAR).map(PathBuf::from) else {
         return;
     };
     let header =
         serde_json::from_str(r#"{"squall_history":1}"#).expect("every other field has a default");
-    let recorder = Recorder::create(&history_in(&folder), &header, RunClock::start())
+    let recorder = Recorder::create(&history_path(&dir), &header, RunClock::start())
         .expect("there is room for the header");
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -46,7 +46,7 @@ fn a_child_records_until_it_cannot() {
     let (register, next) = (Arc::<Mutex<Option<i64>>>::default(), Arc::<AtomicI64>::default());
     let clients: Vec<_> = (0..4)
         .map(|process| {
-            runtime.spawn(work(
+            runtime.spawn(run_client(
                 recorder.handle(),
                 process,
                 Arc::clone(&register),
@@ -61,10 +61,10 @@ fn a_child_records_until_it_cannot() {
         recorder.failed().borrow().clone().expect("only a failed recorder ends the clients");
     assert!(reason.contains("No space left"), "{reason}");
     recorder.close().expect_err("the disk is full");
-    check_prefix(&folder);
+    assert_valid_prefix(&dir);
 }
 
-async fn work(
+async fn run_client(
     history: RecorderHandle,
     process: u64,
     register: Arc<Mutex<Option<i64>>>,
@@ -73,36 +73,39 @@ async fn work(
     let node = Arc::from("n1");
     while let Ok(slot) = history.reserve().await {
         let value = next.fetch_add(1, Ordering::Relaxed);
-        let operation =
-            if value % 2 == 0 { Operation::write("k", value) } else { Operation::read("k") };
-        let open = slot.invoke(process, &operation, &node);
+        let operation = if value % 2 == 0 {
+            ClientOperation::write("k", value)
+        } else {
+            ClientOperation::read("k")
+        };
+        let pending = slot.invoke(process, &operation, &node);
         let seen = {
             let mut register = register.lock().expect("no holder of this lock panics");
-            if let Argument::Value(value) = operation.argument {
+            if let OperationArgument::Value(value) = operation.argument {
                 *register = Some(value);
             }
             register
-                .filter(|_| operation.f == squall_workloads::Function::Read)
-                .map_or(Seen::Nothing, Seen::Number)
+                .filter(|_| operation.f == squall_workloads::ClientFunction::Read)
+                .map_or(ObservedValue::Nothing, ObservedValue::Number)
         };
-        open.complete(history.clock().now_ns(), Outcome::Ok(seen));
+        pending.complete(history.clock().now_ns(), ClientOutcome::Ok(seen));
     }
 }
 
 /// Asserts that the partial history parses, and that every value read has an earlier write
 /// invocation.
-fn check_prefix(folder: &Path) {
-    let bytes = fs::read(history_in(folder)).expect("the child made it");
+fn assert_valid_prefix(dir: &Path) {
+    let bytes = fs::read(history_path(dir)).expect("the child made it");
     let history = History::read(&bytes[..]).expect("a prefix is a history");
     assert!(history.operations.len() > 500, "only {} operations", history.operations.len());
     // Operations are ordered by invocation line; each also records its completion line.
     let written: BTreeSet<(i64, u64)> = history
         .operations
         .iter()
-        .filter(|operation| operation.f == Function::Write)
+        .filter(|operation| operation.f == OpFunction::Write)
         .map(|write| (write.argument.integer().expect("values are numbers"), write.invoke_line()))
         .collect();
-    for read in history.operations.iter().filter(|operation| operation.f == Function::Read) {
+    for read in history.operations.iter().filter(|operation| operation.f == OpFunction::Read) {
         let (Some(seen), Some(line)) =
             (read.observed().and_then(|value| value.integer()), read.complete_line())
         else {
@@ -114,44 +117,44 @@ fn check_prefix(folder: &Path) {
 }
 
 /// Returns a command that re-executes this binary as the recording child.
-fn child() -> Command {
+fn child_command() -> Command {
     let mut child = Command::new(std::env::current_exe().expect("a running program has a path"));
-    child.args(["--ignored", "--exact", CHILD, "--nocapture"]);
+    child.args(["--ignored", "--exact", CHILD_TEST, "--nocapture"]);
     child
 }
 
 #[test]
-fn a_killed_recorder_leaves_a_history_that_can_be_judged() {
-    let folder = tempfile::TempDir::new().expect("tests may write to the temporary folder");
-    let mut child = child()
-        .env(FOLDER, folder.path())
+fn a_killed_recorder_leaves_a_history_that_can_be_checked() {
+    let dir = tempfile::TempDir::new().expect("tests may write to the temporary folder");
+    let mut child = child_command()
+        .env(OUTPUT_DIR_VAR, dir.path())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
         .expect("this program can be started again");
     let began = Instant::now();
-    while fs::metadata(history_in(folder.path())).map_or(0, |data| data.len()) < 4 << 20 {
-        assert!(began.elapsed() < BOUND, "nothing is recorded");
+    while fs::metadata(history_path(dir.path())).map_or(0, |data| data.len()) < 4 << 20 {
+        assert!(began.elapsed() < TIMEOUT, "nothing is recorded");
         assert_eq!(child.try_wait().expect("it is our child"), None, "the child ended by itself");
         std::thread::sleep(Duration::from_millis(1));
     }
     child.kill().expect("it is our child");
     child.wait().expect("it is our child");
-    check_prefix(folder.path());
+    assert_valid_prefix(dir.path());
 }
 
 #[test]
 fn a_full_disk_ends_the_load_and_leaves_a_prefix() {
-    let Some(mut unshare) = mount_namespace() else { return };
-    let folder = tempfile::TempDir::new().expect("tests may write to the temporary folder");
-    let recording = child();
+    let Some(mut unshare) = mount_namespace_or_skip() else { return };
+    let dir = tempfile::TempDir::new().expect("tests may write to the temporary folder");
+    let recording = child_command();
     let program = Path::new(recording.get_program());
     let output = unshare
         .args(["sh", "-c", r#"mount -t tmpfs -o size=512k squall "$0" && exec "$@""#])
-        .arg(folder.path())
+        .arg(dir.path())
         .arg(program)
         .args(recording.get_args())
-        .env(FOLDER, folder.path())
+        .env(OUTPUT_DIR_VAR, dir.path())
         .output()
         .expect("it was started before");
     assert!(
@@ -163,7 +166,7 @@ fn a_full_disk_ends_the_load_and_leaves_a_prefix() {
 }
 
 /// Returns an `unshare` command for a new mount namespace, or skips the test if none is allowed.
-fn mount_namespace() -> Option<Command> {
+fn mount_namespace_or_skip() -> Option<Command> {
     for flags in [&["--user", "--map-root-user", "--mount"][..], &["--mount"]] {
         let tried = Command::new("unshare").args(flags).arg("true").output();
         if tried.is_ok_and(|output| output.status.success()) {

@@ -137,30 +137,30 @@ const FORBIDDEN_IN_CHECKER: &[&str] = &[
 const MAY_START_THREADS: &str = "checker/src/parallel.rs";
 
 /// The only directories allowed at the top level, apart from hidden ones.
-const TOP_FOLDERS: &[&str] =
+const TOP_LEVEL_DIRS: &[&str] =
     &["harness", "workloads", "nemeses", "checker", "node", "results", "docs", "target"];
 
-fn root() -> PathBuf {
+fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the harness stands in the workspace")
         .to_owned()
 }
 
-fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+fn find_files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut open = vec![folder.to_owned()];
-    while let Some(folder) = open.pop() {
-        for entry in fs::read_dir(&folder).expect("folders of the repository can be read") {
+    let mut pending = vec![dir.to_owned()];
+    while let Some(dir) = pending.pop() {
+        for entry in fs::read_dir(&dir).expect("folders of the repository can be read") {
             let path = entry.expect("entries can be read").path();
             let name = path.file_name().expect("entries have names").to_string_lossy().into_owned();
             if path.is_dir() && !path.is_symlink() {
                 // Skip build output, results, and hidden directories other than `.ci`.
                 let skipped = name == "target"
                     || (name.starts_with('.') && name != ".ci")
-                    || path == root().join("results");
+                    || path == workspace_root().join("results");
                 if !skipped {
-                    open.push(path);
+                    pending.push(path);
                 }
             } else if path.extension().is_some_and(|found| found == extension) {
                 found.push(path);
@@ -175,8 +175,8 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-fn shown(path: &Path) -> String {
-    path.strip_prefix(root()).expect("it is in the repository").display().to_string()
+fn relative_path(path: &Path) -> String {
+    path.strip_prefix(workspace_root()).expect("it is in the repository").display().to_string()
 }
 
 /// Returns the names in every `[…dependencies]` table of a manifest.
@@ -198,82 +198,83 @@ fn dependencies(manifest: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn crates_depend_only_on_what_the_architecture_lets_them_know() {
-    let mut wrong = Vec::new();
-    for (folder, ours, packages) in ALLOWED {
-        let found = dependencies(&read(&root().join(folder).join("Cargo.toml")));
-        assert!(!found.is_empty(), "{folder}: the test must see dependencies to judge them");
+fn crates_have_only_the_dependencies_that_the_architecture_allows() {
+    let mut problems = Vec::new();
+    for (dir, ours, packages) in ALLOWED {
+        let found = dependencies(&read(&workspace_root().join(dir).join("Cargo.toml")));
+        assert!(!found.is_empty(), "{dir}: the test must see dependencies to judge them");
         for name in found {
             let (kind, allowed) =
                 if name.starts_with("squall") { ("crate", ours) } else { ("package", packages) };
             if !allowed.contains(&name.as_str()) {
-                wrong.push(format!(
-                    "{folder}/Cargo.toml: {kind} `{name}` is not allowed there (harness/tests/tidy.rs, ALLOWED)"
+                problems.push(format!(
+                    "{dir}/Cargo.toml: {kind} `{name}` is not allowed there (harness/tests/tidy.rs, ALLOWED)"
                 ));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
-fn the_judge_has_no_clock_file_network_or_thread_of_its_own() {
-    let mut wrong = Vec::new();
-    let sources = files(&root().join("checker/src"), "rs");
+fn the_checker_uses_no_clock_file_network_or_thread() {
+    let mut problems = Vec::new();
+    let sources = find_files(&workspace_root().join("checker/src"), "rs");
     assert!(sources.len() > 5, "the test must see the checker's sources");
     for path in sources {
         let text = read(&path);
         let code = imports::non_test_tokens(&text).concat();
         for word in FORBIDDEN_IN_CHECKER {
-            let allowed = word.contains("thread") && shown(&path) == MAY_START_THREADS;
+            let allowed = word.contains("thread") && relative_path(&path) == MAY_START_THREADS;
             if code.contains(word) && !allowed {
-                wrong.push(format!("{}: `{word}`: the checker is pure", shown(&path)));
+                problems.push(format!("{}: `{word}`: the checker is pure", relative_path(&path)));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
 fn only_the_command_line_and_the_report_print_to_stdout() {
-    let mut wrong = Vec::new();
-    for path in files(&root().join("harness/src"), "rs") {
-        let name = shown(&path);
+    let mut problems = Vec::new();
+    for path in find_files(&workspace_root().join("harness/src"), "rs") {
+        let name = relative_path(&path);
         let text = read(&path);
         let code = imports::non_test_tokens(&text).concat();
         // The sandbox's processes communicate through their standard output, which is a pipe.
         let may_print = ["harness/src/cli", "harness/src/report", "harness/src/sandbox"]
             .iter()
-            .any(|place| name.starts_with(place));
+            .any(|prefix| name.starts_with(prefix));
         if !may_print && ["println!", "print!(", "stdout()"].iter().any(|word| code.contains(word))
         {
-            wrong.push(format!("{name}: prints; only harness/src/cli and harness/src/report may"));
+            problems
+                .push(format!("{name}: prints; only harness/src/cli and harness/src/report may"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
-fn every_source_file_says_first_what_it_is() {
-    let mut wrong = Vec::new();
-    for (folder, _, _) in ALLOWED {
-        for path in files(&root().join(folder), "rs") {
+fn every_source_file_starts_with_a_module_header() {
+    let mut problems = Vec::new();
+    for (dir, _, _) in ALLOWED {
+        for path in find_files(&workspace_root().join(dir), "rs") {
             if !read(&path).starts_with("//! ") {
-                wrong.push(format!(
+                problems.push(format!(
                     "{}: begin with a `//!` line that says what the file is",
-                    shown(&path)
+                    relative_path(&path)
                 ));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 /// `.ci/run` leaves out the nightly tests with `--skip NAME`, which also matches longer names.
 #[test]
 fn skipping_a_nightly_test_skips_no_other_test() {
     let (mut nightly, mut others) = (Vec::new(), Vec::new());
-    for path in files(&root(), "rs") {
+    for path in find_files(&workspace_root(), "rs") {
         let text = read(&path);
         for (attribute, line) in text.lines().zip(text.lines().skip(1)) {
             let Some(reason) = attribute.trim_start().strip_prefix("#[ignore = ") else { continue };
@@ -289,15 +290,15 @@ fn skipping_a_nightly_test_skips_no_other_test() {
 }
 
 #[test]
-fn only_the_folders_the_owner_fixed_stand_at_the_top() {
-    let wrong: Vec<String> = fs::read_dir(root())
+fn the_top_level_has_only_the_allowed_directories() {
+    let problems: Vec<String> = fs::read_dir(workspace_root())
         .expect("the repository can be read")
         .map(|entry| entry.expect("entries can be read"))
         .filter(|entry| entry.path().is_dir())
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .filter(|name| !name.starts_with('.') && !TOP_FOLDERS.contains(&name.as_str()))
+        .filter(|name| !name.starts_with('.') && !TOP_LEVEL_DIRS.contains(&name.as_str()))
         .collect();
-    assert!(wrong.is_empty(), "folders that may not stand at the top: {}", wrong.join(", "));
+    assert!(problems.is_empty(), "folders that may not stand at the top: {}", problems.join(", "));
 }
 
 /// Files that the manual tells its readers to create.
@@ -312,7 +313,7 @@ fn paths_named_in(text: &str) -> Vec<String> {
     for word in words {
         let path = word.split('#').next().unwrap_or_default().trim_start_matches("./");
         let first = path.split('/').next().unwrap_or_default();
-        let ours = ALLOWED.iter().any(|(folder, _, _)| *folder == first)
+        let ours = ALLOWED.iter().any(|(dir, _, _)| *dir == first)
             || [".ci", ".github", "results"].contains(&first);
         let plain = path.chars().all(|c| c.is_ascii_alphanumeric() || "._-/{},".contains(c));
         let root_file = !path.contains('/')
@@ -327,11 +328,13 @@ fn paths_named_in(text: &str) -> Vec<String> {
 }
 
 /// Expands `a/{b,c}/d` to `a/b/d` and `a/c/d`.
-fn expand(path: &str) -> Vec<String> {
+fn expand_braces(path: &str) -> Vec<String> {
     match (path.find('{'), path.find('}')) {
         (Some(open), Some(close)) if open < close => path[open + 1..close]
             .split(',')
-            .flat_map(|middle| expand(&format!("{}{middle}{}", &path[..open], &path[close + 1..])))
+            .flat_map(|middle| {
+                expand_braces(&format!("{}{middle}{}", &path[..open], &path[close + 1..]))
+            })
             .collect(),
         _ => vec![path.to_owned()],
     }
@@ -339,29 +342,33 @@ fn expand(path: &str) -> Vec<String> {
 
 #[test]
 fn documents_name_only_files_that_exist() {
-    let mut wrong: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let documents = files(&root(), "md");
+    let mut problems: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let documents = find_files(&workspace_root(), "md");
     assert!(
         documents.iter().any(|path| path.ends_with("README.md")),
         "the test must see the README"
     );
     for document in documents {
-        let beside = document.parent().expect("files have folders").to_owned();
-        for path in paths_named_in(&read(&document)).iter().flat_map(|path| expand(path)) {
+        let document_dir = document.parent().expect("files have folders").to_owned();
+        for path in paths_named_in(&read(&document)).iter().flat_map(|path| expand_braces(path)) {
             // Paths in a results directory exist only after a run.
-            let of_a_run = path.starts_with("results/") && !path.ends_with(".md");
-            if !of_a_run && !root().join(&path).exists() && !beside.join(&path).exists() {
-                wrong.entry(shown(&document)).or_default().push(path);
+            let is_run_output = path.starts_with("results/") && !path.ends_with(".md");
+            if !is_run_output
+                && !workspace_root().join(&path).exists()
+                && !document_dir.join(&path).exists()
+            {
+                problems.entry(relative_path(&document)).or_default().push(path);
             }
         }
     }
-    assert!(wrong.is_empty(), "documents name files that do not exist: {wrong:#?}");
+    assert!(problems.is_empty(), "documents name files that do not exist: {problems:#?}");
 }
 
 #[test]
 fn finds_a_path_that_does_not_exist_in_a_document() {
     let text = "see `checker/src/{history,nowhere}.rs`, [this](./node/none.md#part) and `cargo test`, `GONE.md`";
-    let named: Vec<String> = paths_named_in(text).iter().flat_map(|path| expand(path)).collect();
+    let named: Vec<String> =
+        paths_named_in(text).iter().flat_map(|path| expand_braces(path)).collect();
     assert_eq!(
         named,
         ["checker/src/history.rs", "checker/src/nowhere.rs", "GONE.md", "node/none.md"]

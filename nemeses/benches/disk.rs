@@ -16,7 +16,9 @@ use divan::Bencher;
 use divan::counter::ItemsCount;
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
-use squall_nemeses::disk::{self, Caching, Cut, Disk, Rules, Served};
+use squall_nemeses::disk::{
+    self, DurabilityRules, PowerCut, ServedMount, SimulatedDisk, WriteCaching,
+};
 
 const PAGE: [u8; 4_096] = [7; 4_096];
 /// Writes per sample; the file they go to is 32 MiB.
@@ -32,24 +34,25 @@ fn main() {
 }
 
 /// A mounted disk or, if `caching` is `None`, a plain directory as the baseline.
-struct Machine {
-    disk: Disk,
+struct BenchDisk {
+    disk: SimulatedDisk,
     mount: PathBuf,
-    served: Option<Served>,
-    folder: tempfile::TempDir,
-    caching: Option<Caching>,
+    served: Option<ServedMount>,
+    dir: tempfile::TempDir,
+    caching: Option<WriteCaching>,
 }
 
-impl Machine {
-    fn new(caching: Option<Caching>, rules: Rules) -> Machine {
-        let folder = tempfile::tempdir_in(".").unwrap();
-        let mount = folder.path().join("mount");
+impl BenchDisk {
+    fn new(caching: Option<WriteCaching>, rules: DurabilityRules) -> BenchDisk {
+        let dir = tempfile::tempdir_in(".").unwrap();
+        let mount = dir.path().join("mount");
         std::fs::create_dir(&mount).unwrap();
-        let disk = Disk::open(&folder.path().join("objects"), &folder.path().join("mirror"), rules)
-            .unwrap();
-        let mut machine = Machine { disk, mount, served: None, folder, caching };
-        machine.attach();
-        machine
+        let disk =
+            SimulatedDisk::open(&dir.path().join("objects"), &dir.path().join("mirror"), rules)
+                .unwrap();
+        let mut bench_disk = BenchDisk { disk, mount, served: None, dir, caching };
+        bench_disk.attach();
+        bench_disk
     }
 
     fn attach(&mut self) {
@@ -66,7 +69,7 @@ impl Machine {
         }
     }
 
-    fn file(&self, name: &str) -> File {
+    fn create_file(&self, name: &str) -> File {
         OpenOptions::new()
             .read(true)
             .write(true)
@@ -77,27 +80,27 @@ impl Machine {
     }
 }
 
-impl Drop for Machine {
+impl Drop for BenchDisk {
     fn drop(&mut self) {
         self.detach();
-        assert!(self.folder.path().exists());
+        assert!(self.dir.path().exists());
     }
 }
 
 const KINDS: [&str; 3] = ["folder", "through", "back"];
 
-fn caching(kind: &str) -> Option<Caching> {
+fn parse_caching(kind: &str) -> Option<WriteCaching> {
     match kind {
-        "through" => Some(Caching::Through),
-        "back" => Some(Caching::Back),
+        "through" => Some(WriteCaching::Through),
+        "back" => Some(WriteCaching::Back),
         _ => None,
     }
 }
 
 #[divan::bench(args = KINDS, sample_count = 2_000, sample_size = 1)]
 fn append_and_sync(bencher: Bencher<'_, '_>, kind: &str) {
-    let machine = Machine::new(caching(kind), Rules::PosixStrict);
-    let file = machine.file("log");
+    let bench_disk = BenchDisk::new(parse_caching(kind), DurabilityRules::PosixStrict);
+    let file = bench_disk.create_file("log");
     let offset = std::cell::Cell::new(0);
     bencher.counter(ItemsCount::new(1u32)).bench_local(|| {
         file.write_all_at(&PAGE, offset.replace(offset.get() + 4_096)).unwrap();
@@ -107,10 +110,10 @@ fn append_and_sync(bencher: Bencher<'_, '_>, kind: &str) {
 
 #[divan::bench(args = KINDS, sample_count = 10, sample_size = 1)]
 fn unsynced_writes(bencher: Bencher<'_, '_>, kind: &str) {
-    let machine = Machine::new(caching(kind), Rules::PosixStrict);
+    let bench_disk = BenchDisk::new(parse_caching(kind), DurabilityRules::PosixStrict);
     bencher
         .counter(ItemsCount::new(N_WRITES))
-        .with_inputs(|| machine.file("data"))
+        .with_inputs(|| bench_disk.create_file("data"))
         .bench_local_values(|file| {
             for number in 0..N_WRITES {
                 file.write_all_at(&PAGE, number * 4_096).unwrap();
@@ -121,8 +124,8 @@ fn unsynced_writes(bencher: Bencher<'_, '_>, kind: &str) {
 
 #[divan::bench(args = KINDS, sample_count = 10, sample_size = 1)]
 fn unsynced_overwrites(bencher: Bencher<'_, '_>, kind: &str) {
-    let machine = Machine::new(caching(kind), Rules::PosixStrict);
-    let file = machine.file("data");
+    let bench_disk = BenchDisk::new(parse_caching(kind), DurabilityRules::PosixStrict);
+    let file = bench_disk.create_file("data");
     file.write_all_at(&vec![1; 32 << 20], 0).unwrap();
     bencher
         .counter(ItemsCount::new(N_WRITES))
@@ -134,25 +137,25 @@ fn unsynced_overwrites(bencher: Bencher<'_, '_>, kind: &str) {
         });
 }
 
-#[divan::bench(args = [Rules::PosixStrict, Rules::Ext4Ordered], sample_count = 50, sample_size = 1)]
-fn power_cut(bencher: Bencher<'_, '_>, rules: Rules) {
-    let machine = RefCell::new(Machine::new(Some(Caching::Through), rules));
+#[divan::bench(args = [DurabilityRules::PosixStrict, DurabilityRules::Ext4Ordered], sample_count = 50, sample_size = 1)]
+fn power_cut(bencher: Bencher<'_, '_>, rules: DurabilityRules) {
+    let bench_disk = RefCell::new(BenchDisk::new(Some(WriteCaching::Through), rules));
     let prepare = || {
-        let machine = machine.borrow();
-        let (old, new) = (machine.file("old"), machine.file("new"));
+        let bench_disk = bench_disk.borrow();
+        let (old, new) = (bench_disk.create_file("old"), bench_disk.create_file("new"));
         old.write_all_at(&vec![1; 200 * 4_096], 0).unwrap();
         old.sync_data().unwrap();
-        File::open(&machine.mount).unwrap().sync_all().unwrap();
+        File::open(&bench_disk.mount).unwrap().sync_all().unwrap();
         for number in 0..200 {
             old.write_all_at(&PAGE, number * 4_096).unwrap();
             new.write_all_at(&PAGE, number * 4_096).unwrap();
         }
     };
     bencher.with_inputs(prepare).bench_local_values(|()| {
-        let mut machine = machine.borrow_mut();
-        machine.disk.cut_power(Cut::Clean).unwrap();
-        machine.detach();
-        machine.attach();
-        std::fs::metadata(machine.mount.join("old")).unwrap()
+        let mut bench_disk = bench_disk.borrow_mut();
+        bench_disk.disk.cut_power(PowerCut::Clean).unwrap();
+        bench_disk.detach();
+        bench_disk.attach();
+        std::fs::metadata(bench_disk.mount.join("old")).unwrap()
     });
 }

@@ -14,62 +14,63 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::links::{AddressCuts, BackEnd, Links};
+use squall_nemeses::link_control::{AddressCuts, BackEnd, LinkController};
 use squall_nemeses::partition;
-use squall_nemeses::probe::Prober;
-use squall_nemeses::program_folders;
-use support::Star;
+use squall_nemeses::probe::PartitionProber;
+use squall_nemeses::program_directories;
+use support::StarNetwork;
 
-const MARK: &str = "SQUALL_NEMESES_BENCH";
+const IN_NAMESPACES_VAR: &str = "SQUALL_NEMESES_BENCH";
 const ROUNDS: usize = 51;
 const SPACING: Duration = Duration::from_micros(50);
 /// Wait that exceeds the transit time of any datagram.
-const SETTLE: Duration = Duration::from_millis(5);
-const BOUND: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_millis(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() {
-    if std::env::var_os(MARK).is_none() {
+    if std::env::var_os(IN_NAMESPACES_VAR).is_none() {
         let mut again = Command::new(std::env::current_exe().expect("this program has a path"));
-        let status =
-            support::in_namespaces(again.env(MARK, "1")).status().expect("namespaces can be made");
+        let status = support::unshare_before_exec(again.env(IN_NAMESPACES_VAR, "1"))
+            .status()
+            .expect("namespaces can be made");
         std::process::exit(status.code().unwrap_or(1));
     }
     for back_end in BackEnd::OF_ROUTER {
-        let star = Star::new(5);
-        match Links::open(&star.router, Some(back_end), &program_folders()) {
+        let star = StarNetwork::new(5);
+        match LinkController::open(&star.router, Some(back_end), &program_directories()) {
             Ok(links) => measure(&star, &links),
             Err(error) => print_line(&error.to_string()),
         }
     }
 }
 
-fn measure(star: &Star, links: &Links) {
+fn measure(star: &StarNetwork, links: &LinkController) {
     let cuts = partition::isolate("n1", &star.ids());
     let pairs: AddressCuts =
         cuts.iter().map(|(from, to)| (star.address(from), star.address(to))).collect();
-    let mut prober = Prober::open(&star.targets).expect("the star is there");
-    let flow = Flow::new(star);
+    let mut prober = PartitionProber::open(&star.targets).expect("the star is there");
+    let flow = TimestampedFlow::new(star);
     let [mut command, mut effect, mut proof, mut heal] = [const { Vec::new() }; 4];
     std::thread::scope(|scope| {
         scope.spawn(|| flow.send());
         scope.spawn(|| flow.receive());
         for _ in 0..ROUNDS {
-            flow.first_after(flow.now_us());
-            flow.log().clear();
-            let asked = flow.now_us();
+            flow.wait_for_arrival(flow.now_us());
+            flow.arrivals().clear();
+            let requested_us = flow.now_us();
             links.apply(&pairs).expect("the back end was tried out");
-            command.push(flow.now_us() - asked);
-            let report = prober.prove(&cuts, BOUND).expect("the nodes are there");
+            command.push(flow.now_us() - requested_us);
+            let report = prober.prove(&cuts, PROBE_TIMEOUT).expect("the nodes are there");
             assert!(report.ok, "{report:?}");
             proof.push(report.took_us);
-            let settled = Instant::now() + SETTLE;
+            let settled = Instant::now() + SETTLE_TIME;
             while Instant::now() < settled {
                 std::thread::sleep(SPACING);
             }
-            effect.push(flow.last_sent_us().saturating_sub(asked));
-            let asked = flow.now_us();
+            effect.push(flow.last_sent_us().saturating_sub(requested_us));
+            let requested_us = flow.now_us();
             links.apply(&AddressCuts::new()).expect("the back end was tried out");
-            heal.push(flow.first_after(asked) - asked);
+            heal.push(flow.wait_for_arrival(requested_us) - requested_us);
         }
         flow.stop.store(true, Ordering::Relaxed);
     });
@@ -82,7 +83,7 @@ fn measure(star: &Star, links: &Links) {
 }
 
 /// A stream of datagrams from n1 to n2, each carrying its send time.
-struct Flow {
+struct TimestampedFlow {
     sender: UdpSocket,
     receiver: UdpSocket,
     start: Instant,
@@ -91,15 +92,16 @@ struct Flow {
     stop: AtomicBool,
 }
 
-impl Flow {
-    fn new(star: &Star) -> Flow {
-        let receiver = star
-            .at("n2", || UdpSocket::bind((star.address("n2"), 4000)).expect("the port is free"));
-        receiver.set_read_timeout(Some(SETTLE)).expect("a timeout can be set");
-        let sender =
-            star.at("n1", || UdpSocket::bind((star.address("n1"), 0)).expect("a port is free"));
+impl TimestampedFlow {
+    fn new(star: &StarNetwork) -> TimestampedFlow {
+        let receiver = star.on_node("n2", || {
+            UdpSocket::bind((star.address("n2"), 4000)).expect("the port is free")
+        });
+        receiver.set_read_timeout(Some(SETTLE_TIME)).expect("a timeout can be set");
+        let sender = star
+            .on_node("n1", || UdpSocket::bind((star.address("n1"), 0)).expect("a port is free"));
         sender.connect((star.address("n2"), 4000)).expect("UDP connects to anything");
-        Flow {
+        TimestampedFlow {
             sender,
             receiver,
             start: Instant::now(),
@@ -125,25 +127,25 @@ impl Flow {
         let mut stamp = [0; 8];
         while !self.stop.load(Ordering::Relaxed) {
             if self.receiver.recv(&mut stamp).is_ok() {
-                self.log().push((u64::from_be_bytes(stamp), self.now_us()));
+                self.arrivals().push((u64::from_be_bytes(stamp), self.now_us()));
             }
         }
     }
 
-    fn log(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
+    fn arrivals(&self) -> MutexGuard<'_, Vec<(u64, u64)>> {
         self.arrived_us.lock().expect("no holder of this lock panics")
     }
 
     /// Returns the send time of the last datagram that arrived.
     fn last_sent_us(&self) -> u64 {
-        self.log().last().map_or(0, |(sent_us, _)| *sent_us)
+        self.arrivals().last().map_or(0, |(sent_us, _)| *sent_us)
     }
 
     /// Waits for a datagram that was sent after `moment_us`, and returns its arrival time.
-    fn first_after(&self, moment_us: u64) -> u64 {
+    fn wait_for_arrival(&self, moment_us: u64) -> u64 {
         loop {
             if let Some((_, arrived_us)) =
-                self.log().iter().find(|(sent_us, _)| *sent_us > moment_us)
+                self.arrivals().iter().find(|(sent_us, _)| *sent_us > moment_us)
             {
                 return *arrived_us;
             }

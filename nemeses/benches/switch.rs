@@ -22,13 +22,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::effect::{Flow, Meter};
-use squall_nemeses::link::{Pair, Quality};
+use squall_nemeses::effect::{LinkMeter, ProbeFlow};
+use squall_nemeses::link_quality::{DirectedLink, LinkQuality};
 use squall_nemeses::switch::Switch;
-use support::Star;
+use support::StarNetwork;
 
-const MARK: &str = "SQUALL_SWITCH_BENCH";
-const STREAM: Duration = Duration::from_secs(2);
+const IN_NAMESPACES_VAR: &str = "SQUALL_SWITCH_BENCH";
+const STREAM_DURATION: Duration = Duration::from_secs(2);
 const DATAGRAMS: u32 = 5000;
 const ROUNDS: usize = 101;
 
@@ -36,33 +36,37 @@ const ROUNDS: usize = 101;
 static SWITCH: OnceLock<Switch> = OnceLock::new();
 
 fn main() {
-    if std::env::var_os(MARK).is_none() {
+    if std::env::var_os(IN_NAMESPACES_VAR).is_none() {
         let mut again = Command::new(std::env::current_exe().expect("this program has a path"));
-        again.args(std::env::args_os().skip(1)).env(MARK, "1");
-        let status = support::in_namespaces(&mut again).status().expect("namespaces can be made");
+        again.args(std::env::args_os().skip(1)).env(IN_NAMESPACES_VAR, "1");
+        let status =
+            support::unshare_before_exec(&mut again).status().expect("namespaces can be made");
         std::process::exit(status.code().unwrap_or(1));
     }
     {
-        let star = Star::new(2);
-        print_line(&format!("kernel  {}", plain(&star)));
+        let star = StarNetwork::new(2);
+        print_line(&format!("kernel  {}", measure_healthy_link(&star)));
         // A switch without endpoints leaves traffic in the kernel, but keeps idle CPUs awake as any
         // switch does.
         let _awake = Switch::open(&[], Ipv4Addr::LOCALHOST, 7).expect("it needs nothing");
-        print_line(&format!("kernel  {}; idle CPUs kept awake, as by the switch", plain(&star)));
+        print_line(&format!(
+            "kernel  {}; idle CPUs kept awake, as by the switch",
+            measure_healthy_link(&star)
+        ));
     }
-    let (star, switch) = Star::switched(5, 7).expect("TUN devices can be had");
-    print_line(&format!("switch  {}", plain(&star)));
-    exactness(&star, &switch);
-    changes(&star, &switch);
+    let (star, switch) = StarNetwork::with_switch(5, 7).expect("TUN devices can be had");
+    print_line(&format!("switch  {}", measure_healthy_link(&star)));
+    measure_delay_and_loss(&star, &switch);
+    measure_cut_and_heal(&star, &switch);
     SWITCH.get_or_init(|| switch);
     divan::main();
 }
 
 /// Measures latency and throughput between n1 and n2 without faults, and formats the results.
-fn plain(star: &Star) -> String {
-    let times = one_way(star, DATAGRAMS, Duration::from_micros(200));
+fn measure_healthy_link(star: &StarNetwork) -> String {
+    let times = one_way_latencies_ns(star, DATAGRAMS, Duration::from_micros(200));
     let at = |percent: usize| times[times.len() * percent / 100] as f64 / 1000.0;
-    let first = stream(star);
+    let first = measure_tcp_throughput(star);
     format!(
         "one way p50 {:.1} us, p99 {:.1} us ({} datagrams); one TCP stream {first:.1} Gbit/s",
         at(50),
@@ -73,11 +77,11 @@ fn plain(star: &Star) -> String {
 
 /// Sends `n` datagrams from n1 to a thread blocked in `recv` on n2, and returns the sorted
 /// latencies.
-fn one_way(star: &Star, n: u32, spacing: Duration) -> Vec<u64> {
-    let receiver =
-        star.at("n2", || UdpSocket::bind((star.address("n2"), 4001)).expect("the port is free"));
+fn one_way_latencies_ns(star: &StarNetwork, n: u32, spacing: Duration) -> Vec<u64> {
+    let receiver = star
+        .on_node("n2", || UdpSocket::bind((star.address("n2"), 4001)).expect("the port is free"));
     let sender =
-        star.at("n1", || UdpSocket::bind((star.address("n1"), 0)).expect("a port is free"));
+        star.on_node("n1", || UdpSocket::bind((star.address("n1"), 0)).expect("a port is free"));
     sender.connect((star.address("n2"), 4001)).expect("UDP connects to anything");
     receiver.set_read_timeout(Some(Duration::from_secs(1))).expect("a timeout can be set");
     let start = Instant::now();
@@ -103,17 +107,17 @@ fn one_way(star: &Star, n: u32, spacing: Duration) -> Vec<u64> {
 }
 
 /// Returns the payload throughput of one TCP stream, in Gbit/s.
-fn stream(star: &Star) -> f64 {
-    let listener =
-        star.at("n2", || TcpListener::bind((star.address("n2"), 4002)).expect("the port is free"));
+fn measure_tcp_throughput(star: &StarNetwork) -> f64 {
+    let listener = star
+        .on_node("n2", || TcpListener::bind((star.address("n2"), 4002)).expect("the port is free"));
     let mut client =
-        star.at("n1", || TcpStream::connect((star.address("n2"), 4002)).expect("n2 listens"));
+        star.on_node("n1", || TcpStream::connect((star.address("n2"), 4002)).expect("n2 listens"));
     let (mut server, _) = listener.accept().expect("n1 connects");
     let start = Instant::now();
     let bytes = std::thread::scope(|scope| {
         scope.spawn(move || {
             let block = vec![7; 128 << 10];
-            while start.elapsed() < STREAM {
+            while start.elapsed() < STREAM_DURATION {
                 client.write_all(&block).expect("n2 reads");
             }
         });
@@ -128,13 +132,13 @@ fn stream(star: &Star) -> f64 {
     bytes as f64 * 8.0 / start.elapsed().as_secs_f64() / 1e9
 }
 
-fn exactness(star: &Star, switch: &Switch) {
-    let there = Pair::new("n1", "n2");
-    let apply = |quality: Quality| {
-        switch.apply(&BTreeMap::from([(there.clone(), quality)])).expect("the switch lives")
+fn measure_delay_and_loss(star: &StarNetwork, switch: &Switch) {
+    let link = DirectedLink::new("n1", "n2");
+    let apply = |quality: LinkQuality| {
+        switch.apply(&BTreeMap::from([(link.clone(), quality)])).expect("the switch lives")
     };
-    apply(Quality { delay_us: 50_000, ..Quality::default() });
-    let times = one_way(star, 2000, Duration::from_millis(1));
+    apply(LinkQuality { delay_us: 50_000, ..LinkQuality::default() });
+    let times = one_way_latencies_ns(star, 2000, Duration::from_millis(1));
     let at =
         |permille: usize| times[(times.len() * permille / 1000).min(times.len() - 1)] as f64 / 1e6;
     print_line(&format!(
@@ -144,33 +148,33 @@ fn exactness(star: &Star, switch: &Switch) {
         at(990),
         at(1000)
     ));
-    apply(Quality { loss_ppm: 100_000, ..Quality::default() });
-    let flow = Flow {
+    apply(LinkQuality { loss_ppm: 100_000, ..LinkQuality::default() });
+    let flow = ProbeFlow {
         n: 10_000,
         bytes: 100,
         spacing: Duration::from_micros(20),
         patience: Duration::from_millis(200),
     };
-    let mut meter = Meter::open(&star.targets).expect("the ends are there");
-    let seen = meter.measure([there.clone()], flow).expect("the ends are there");
+    let mut meter = LinkMeter::open(&star.targets).expect("the ends are there");
+    let measured = meter.measure([link.clone()], flow).expect("the ends are there");
     print_line(&format!(
         "10 % loss: {} of 10000 lost (95 % interval 941 to 1059)",
-        seen[&there].lost()
+        measured[&link].n_lost()
     ));
     switch.apply(&BTreeMap::new()).expect("the switch lives");
 }
 
 /// Times a cut until the last datagram that passes, and a heal until the first that arrives.
-fn changes(star: &Star, switch: &Switch) {
-    let receiver =
-        star.at("n2", || UdpSocket::bind((star.address("n2"), 4003)).expect("the port is free"));
+fn measure_cut_and_heal(star: &StarNetwork, switch: &Switch) {
+    let receiver = star
+        .on_node("n2", || UdpSocket::bind((star.address("n2"), 4003)).expect("the port is free"));
     let sender =
-        star.at("n1", || UdpSocket::bind((star.address("n1"), 0)).expect("a port is free"));
+        star.on_node("n1", || UdpSocket::bind((star.address("n1"), 0)).expect("a port is free"));
     sender.connect((star.address("n2"), 4003)).expect("UDP connects to anything");
     receiver.set_read_timeout(Some(Duration::from_millis(5))).expect("a timeout can be set");
     let (start, stop) = (Instant::now(), AtomicBool::new(false));
     let now_us = || start.elapsed().as_nanos() as u64 / 1000;
-    let cut = BTreeMap::from([(Pair::new("n1", "n2"), Quality::cut())]);
+    let cut = BTreeMap::from([(DirectedLink::new("n1", "n2"), LinkQuality::cut())]);
     let (mut cuts, mut heals) = (Vec::new(), Vec::new());
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -183,17 +187,17 @@ fn changes(star: &Star, switch: &Switch) {
         let mut stamp = [0; 8];
         for _ in 0..ROUNDS {
             receiver.recv(&mut stamp).expect("the link is healthy");
-            let asked = now_us();
+            let requested_us = now_us();
             switch.apply(&cut).expect("the switch lives");
-            let mut last = asked;
+            let mut last = requested_us;
             while receiver.recv(&mut stamp).is_ok() {
                 last = last.max(u64::from_be_bytes(stamp));
             }
-            cuts.push(last - asked);
-            let asked = now_us();
+            cuts.push(last - requested_us);
+            let requested_us = now_us();
             switch.apply(&BTreeMap::new()).expect("the switch lives");
             while receiver.recv(&mut stamp).is_err() {}
-            heals.push(now_us() - asked);
+            heals.push(now_us() - requested_us);
         }
         stop.store(true, Ordering::Relaxed);
     });
@@ -213,8 +217,8 @@ fn change_of_twenty_links(bencher: divan::Bencher<'_, '_>) {
         .iter()
         .flat_map(|from| ids.iter().map(move |to| (from, to)))
         .filter(|(from, to)| from != to);
-    let links: BTreeMap<Pair, Quality> =
-        pairs.map(|(from, to)| (Pair::new(*from, *to), Quality::cut())).collect();
+    let links: BTreeMap<DirectedLink, LinkQuality> =
+        pairs.map(|(from, to)| (DirectedLink::new(*from, *to), LinkQuality::cut())).collect();
     bencher.bench_local(|| switch.apply(&links).expect("the switch lives"));
 }
 

@@ -11,17 +11,16 @@ use std::os::fd::OwnedFd;
 use rustix::fs::{Mode, OFlags};
 
 /// The device that sets the maximum CPU wake-up latency. Usually only root can open it.
-const DEVICE: &str = "/dev/cpu_dma_latency";
+const PM_QOS_DEVICE: &str = "/dev/cpu_dma_latency";
 
 /// Keeps CPUs awake until the returned descriptor is closed or the process exits. Returns `None` if
 /// that is not permitted, which only makes the run slightly slower.
-pub(crate) fn keep_awake() -> Option<OwnedFd> {
-    let held = rustix::fs::open(DEVICE, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()).and_then(
-        |device| {
+pub(crate) fn keep_cpus_awake() -> Option<OwnedFd> {
+    let held = rustix::fs::open(PM_QOS_DEVICE, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())
+        .and_then(|device| {
             rustix::io::write(&device, &0i32.to_ne_bytes())?;
             Ok(device)
-        },
-    );
+        });
     held.inspect_err(|error| tracing::debug!(%error, "cannot keep idle CPUs awake; packets and disk writes may take about 20 us longer"))
         .ok()
 }

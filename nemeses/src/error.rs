@@ -1,6 +1,6 @@
 //! Defines the error type for injecting and healing faults.
 //!
-//! A fault that has no eligible target is not an error: see [`crate::Skipped`].
+//! A fault that has no eligible target is not an error: see [`crate::SkipReason`].
 
 use std::io;
 
@@ -55,7 +55,7 @@ pub enum Error {
 
 impl Error {
     /// Returns a closure for `map_err` that wraps an OS error with the attempted action.
-    pub(crate) fn system<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> Error {
-        move |source| Error::System { what: what.into(), source: source.into() }
+    pub(crate) fn system<E: Into<io::Error>>(action: impl Into<String>) -> impl FnOnce(E) -> Error {
+        move |source| Error::System { what: action.into(), source: source.into() }
     }
 }

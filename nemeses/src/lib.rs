@@ -50,21 +50,22 @@ mod awake;
 pub mod balancer;
 mod capability;
 pub mod clock;
+mod compat;
 mod compose;
+pub mod deadline;
 pub mod disk;
 pub mod effect;
 mod error;
 pub mod fabric;
 pub mod fault;
 pub mod limits;
-pub mod link;
-pub mod links;
+pub mod link_control;
+pub mod link_quality;
 pub mod netlink;
 pub mod netns;
 mod network;
 mod ordered;
 pub mod partition;
-pub mod patience;
 mod pidfd;
 pub mod probe;
 pub mod process;
@@ -72,20 +73,38 @@ mod process_table;
 mod program;
 pub mod receipt;
 mod seccomp;
+mod shorthand;
 pub mod switch;
 pub mod syscalls;
 mod target;
 pub mod topology;
-mod word;
 pub mod world;
 
 pub use capability::Capability;
 pub use error::{Error, Result};
 pub use fabric::Fabric;
-pub use fault::{Asks, Dice, FAULTS, Fault, FaultInfo, Ground, Mechanism, Pulse, Resolved, Site};
+pub use fault::{
+    ClusterLayout, DeploymentFeatures, DutyCycle, FAULTS, Fault, FaultInfo, FaultMechanism,
+    FaultRng, ResolvedFault, RoleQuery,
+};
 pub use network::{KernelNetwork, Network, NetworkKind};
-pub use program::program_folders;
-pub use receipt::{Answered, Proof, Receipt};
-pub use target::{KeyRoles, Roles, Router, Several, Skipped, Struck, Target, TargetChoice};
+pub use program::program_directories;
+pub use receipt::{ProbeEvidence, Receipt, SystemResponse};
+pub use target::{
+    GroupChoice, KeyRoles, ObservedRoles, RecordedTargets, Router, SkipReason, TargetChoice,
+    TargetNode,
+};
 pub use topology::Topology;
-pub use world::{Change, State, World};
+pub use world::{ActiveFaults, DesiredState, StateTransition};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ActiveFaults as World, ClusterLayout as Ground, DeploymentFeatures as Site,
+    DesiredState as State, DutyCycle as Pulse, FaultMechanism as Mechanism, FaultRng as Dice,
+    GroupChoice as Several, ObservedRoles as Roles, ProbeEvidence as Proof,
+    RecordedTargets as Struck, ResolvedFault as Resolved, RoleQuery as Asks, SkipReason as Skipped,
+    StateTransition as Change, SystemResponse as Answered, TargetNode as Target,
+    deadline as patience, link_control as links, link_quality as link,
+    program_directories as program_folders,
+};

@@ -20,7 +20,7 @@ use crate::{Error, Result};
 /// # Errors
 /// If the caller lacks `CAP_SYS_ADMIN`, or `/proc` is not mounted.
 pub fn new_namespace() -> Result<OwnedFd> {
-    on_a_thread(|| {
+    run_on_new_thread(|| {
         unshare(CloneFlags::CLONE_NEWNET).map_err(Error::system("create a network namespace"))?;
         own_namespace()
     })
@@ -74,13 +74,13 @@ pub fn enter(namespace: impl AsFd) -> Result<()> {
 /// A panic in `work` is propagated to the caller.
 pub fn in_namespace<R: Send>(namespace: impl AsFd, work: impl FnOnce() -> R + Send) -> Result<R> {
     let namespace = namespace.as_fd();
-    on_a_thread(move || {
+    run_on_new_thread(move || {
         enter(namespace)?;
         Ok(work())
     })
 }
 
-fn on_a_thread<R: Send>(work: impl FnOnce() -> Result<R> + Send) -> Result<R> {
+fn run_on_new_thread<R: Send>(work: impl FnOnce() -> Result<R> + Send) -> Result<R> {
     thread::scope(|scope| {
         let thread = thread::Builder::new()
             .name("netns".into())

@@ -17,11 +17,13 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::link::{Pair, Quality};
-use crate::links::{Abilities, AddressPair, Applied, Arm, BackEnd, Links, Shaping};
+use crate::link_control::{
+    AddressPair, AppliedLinks, BackEnd, LinkController, RouterPort, Shaping, ShapingCapabilities,
+};
+use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::Gather;
-use crate::switch::{Cause, Switch};
-use crate::{Error, Result, Target};
+use crate::switch::{DropCause, Switch};
+use crate::{Error, Result, TargetNode};
 
 /// The network implementation that a run uses.
 #[derive(
@@ -75,20 +77,20 @@ pub trait Network: fmt::Debug + Send + Sync {
     fn shaping(&self) -> Option<Shaping>;
 
     /// Returns why this network cannot apply `quality` to the link, or `None` if it can.
-    fn refuses(&self, pair: &Pair, quality: &Quality) -> Option<String>;
+    fn refuses(&self, pair: &DirectedLink, quality: &LinkQuality) -> Option<String>;
 
     /// Replaces the qualities of all links in one step; unlisted links become healthy.
     ///
     /// # Errors
     /// If a quality is unsupported or the change fails; the links are then unchanged.
-    fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Applied>;
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks>;
 
     /// Returns the number of packets that cuts dropped on each link, or `None` if they are not
     /// counted. Counting starts with the network, or with the last change if [`Network::forgets`].
     ///
     /// # Errors
     /// If the back end does not respond.
-    fn dropped(&self) -> Result<Option<BTreeMap<Pair, u64>>>;
+    fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>>;
 
     /// Returns whether each change of the cuts resets the drop counters.
     fn forgets(&self) -> bool;
@@ -107,28 +109,28 @@ impl Network for Switch {
         None
     }
 
-    fn refuses(&self, _pair: &Pair, _quality: &Quality) -> Option<String> {
+    fn refuses(&self, _pair: &DirectedLink, _quality: &LinkQuality) -> Option<String> {
         None
     }
 
-    fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Applied> {
-        let turned = Switch::apply(self, links)?;
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks> {
+        let change = Switch::apply(self, links)?;
         let n_cuts = links.values().filter(|quality| quality.cut).count();
         let n_bad = links.values().filter(|quality| !quality.cut && !quality.is_healthy()).count();
-        Ok(Applied {
+        Ok(AppliedLinks {
             back_end: BackEnd::Switch,
             shaping: None,
             n_cuts,
             n_bad,
-            n_reset: turned.n_reset,
+            n_reset: change.n_reset,
             seed: Some(self.seed()),
-            duration_us: u64::try_from(turned.took.as_micros()).unwrap_or(u64::MAX),
+            duration_us: u64::try_from(change.took.as_micros()).unwrap_or(u64::MAX),
         })
     }
 
-    fn dropped(&self) -> Result<Option<BTreeMap<Pair, u64>>> {
-        let by_cuts = |(pair, counts): (Pair, crate::switch::LinkCounts)| {
-            Some((pair, *counts.lost.get(&Cause::Cut)?))
+    fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>> {
+        let by_cuts = |(pair, counts): (DirectedLink, crate::switch::LinkCounts)| {
+            Some((pair, *counts.lost.get(&DropCause::Cut)?))
         };
         Ok(Some(self.counts()?.into_iter().filter_map(by_cuts).gather()))
     }
@@ -141,14 +143,14 @@ impl Network for Switch {
 /// A star network around one kernel router, with links addressed by endpoint name.
 #[derive(Debug)]
 pub struct KernelNetwork {
-    links: Links,
+    links: LinkController,
     addresses: BTreeMap<String, Ipv4Addr>,
 }
 
 impl KernelNetwork {
     /// Creates a network that supports only cuts. `addresses` maps endpoint names to addresses.
     #[must_use]
-    pub fn new(links: Links, addresses: BTreeMap<String, Ipv4Addr>) -> KernelNetwork {
+    pub fn new(links: LinkController, addresses: BTreeMap<String, Ipv4Addr>) -> KernelNetwork {
         KernelNetwork { links, addresses }
     }
 
@@ -157,25 +159,25 @@ impl KernelNetwork {
     ///
     /// # Errors
     /// If the chosen mechanism does not work on this host.
-    pub fn shaped(
-        mut links: Links,
-        ends: &[Target],
+    pub fn with_shaping(
+        mut links: LinkController,
+        endpoints: &[TargetNode],
         choice: Option<Shaping>,
         seed: u64,
     ) -> Result<KernelNetwork> {
-        let arm = |end: &Target| Arm {
+        let port = |end: &TargetNode| RouterPort {
             address: end.address,
             interface: end.interface.clone(),
             namespace: end.namespace.clone(),
         };
-        links.shape(&ends.iter().map(arm).collect::<Vec<_>>(), choice, seed)?;
-        let addresses = ends.iter().map(|end| (end.id.clone(), end.address)).gather();
+        links.enable_shaping(&endpoints.iter().map(port).collect::<Vec<_>>(), choice, seed)?;
+        let addresses = endpoints.iter().map(|end| (end.id.clone(), end.address)).gather();
         Ok(KernelNetwork { links, addresses })
     }
 
     /// Returns the supported link faults other than cuts, or `None` without shaping.
     #[must_use]
-    pub fn abilities(&self) -> Option<&Abilities> {
+    pub fn abilities(&self) -> Option<&ShapingCapabilities> {
         self.links.abilities()
     }
 
@@ -190,7 +192,7 @@ impl KernelNetwork {
         found.ok_or_else(|| Error::Unusable(format!("unknown node `{id}`")))
     }
 
-    fn name(&self, address: Ipv4Addr) -> Option<&String> {
+    fn endpoint_name(&self, address: Ipv4Addr) -> Option<&String> {
         self.addresses.iter().find(|(_, known)| **known == address).map(|(id, _)| id)
     }
 }
@@ -208,23 +210,23 @@ impl Network for KernelNetwork {
         self.links.abilities().map(|abilities| abilities.shaping)
     }
 
-    fn refuses(&self, pair: &Pair, quality: &Quality) -> Option<String> {
+    fn refuses(&self, pair: &DirectedLink, quality: &LinkQuality) -> Option<String> {
         if quality.is_healthy() || quality.is_plain_cut() {
             return None;
         }
         let why = match self.links.abilities() {
-            Some(abilities) => abilities.refuses(quality)?,
+            Some(abilities) => abilities.unsupported_reason(quality)?,
             None => "it can only cut links".to_owned(),
         };
         Some(format!("the `kernel` network cannot apply this fault to link {pair}: {why}"))
     }
 
-    fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Applied> {
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks> {
         if let Some(why) = links.iter().find_map(|(pair, quality)| self.refuses(pair, quality)) {
             return Err(Error::Unusable(why));
         }
         let bad = links.iter().filter(|(_, quality)| !quality.is_healthy());
-        let links: BTreeMap<AddressPair, Quality> = bad
+        let links: BTreeMap<AddressPair, LinkQuality> = bad
             .map(|(pair, quality)| {
                 Ok(((self.address(&pair.from)?, self.address(&pair.to)?), quality.clone()))
             })
@@ -232,14 +234,14 @@ impl Network for KernelNetwork {
         self.links.apply_links(links)
     }
 
-    fn dropped(&self) -> Result<Option<BTreeMap<Pair, u64>>> {
-        let standing = self.links.standing()?;
+    fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>> {
+        let installed = self.links.installed_cuts()?;
         let by_pair = |((from, to), packets): ((Ipv4Addr, Ipv4Addr), Option<u64>)| {
-            let pair = Pair::new(self.name(from)?, self.name(to)?);
+            let pair = DirectedLink::new(self.endpoint_name(from)?, self.endpoint_name(to)?);
             packets.map(|packets| (pair, packets))
         };
         let counts = self.links.back_end() != BackEnd::PolicyRules;
-        Ok(counts.then(|| standing.into_iter().filter_map(by_pair).gather()))
+        Ok(counts.then(|| installed.into_iter().filter_map(by_pair).gather()))
     }
 
     fn forgets(&self) -> bool {

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Marker for `BTreeMap` and `BTreeSet`.
-pub(crate) trait Ordered: Default {}
+pub(crate) trait BTreeCollection: Default {}
 
-impl<K, V> Ordered for BTreeMap<K, V> {}
-impl<K> Ordered for BTreeSet<K> {}
+impl<K, V> BTreeCollection for BTreeMap<K, V> {}
+impl<K> BTreeCollection for BTreeSet<K> {}
 
 /// An iterator extension that collects into B-tree collections without sorting.
 pub(crate) trait Gather: Iterator + Sized {
     /// Like `collect`, but inserts the items one by one. For duplicate keys, the last value wins.
-    fn gather<C: Ordered + Extend<Self::Item>>(self) -> C {
+    fn gather<C: BTreeCollection + Extend<Self::Item>>(self) -> C {
         let mut all = C::default();
         all.extend(self);
         all

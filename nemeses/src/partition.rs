@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use crate::ordered::Gather;
 
 /// A set of cut links (from, to): packets from `from` do not reach `to`.
-pub type Cuts = BTreeSet<(String, String)>;
+pub type NodeCuts = BTreeSet<(String, String)>;
 
 /// Returns the cuts that separate the first half of `order` (rounded down) from the rest.
 #[must_use]
-pub fn halves(order: &[String]) -> Cuts {
+pub fn halves(order: &[String]) -> NodeCuts {
     let (few, many) = order.split_at(order.len() / 2);
-    both_ways(few, many)
+    cut_both_directions(few, many)
 }
 
 /// Returns the cuts with which every node reaches a majority, but no two reach the same one. The
@@ -23,13 +23,13 @@ pub fn halves(order: &[String]) -> Cuts {
 /// number of neighbours. Three nodes then form a line, and in larger clusters each node reaches one
 /// more than a majority. With fewer than three nodes, nothing is cut.
 #[must_use]
-pub fn majorities_ring(order: &[String]) -> Cuts {
+pub fn majorities_ring(order: &[String]) -> NodeCuts {
     let n = order.len();
     if n < 3 {
-        return Cuts::new();
+        return NodeCuts::new();
     }
     if n == 3 {
-        return both_ways(&order[..1], &order[2..]);
+        return cut_both_directions(&order[..1], &order[2..]);
     }
     let n_neighbours = n / 2;
     let (reach, opposite) = match (n_neighbours % 2 == 1, n.is_multiple_of(2)) {
@@ -41,7 +41,7 @@ pub fn majorities_ring(order: &[String]) -> Cuts {
         let apart = a.abs_diff(b);
         apart.min(n - apart) <= reach || (opposite && apart == n / 2)
     };
-    pairs(order)
+    index_pairs(order)
         .filter(|&(a, b)| !sees(a, b))
         .map(|(a, b)| (order[a].clone(), order[b].clone()))
         .gather()
@@ -49,30 +49,30 @@ pub fn majorities_ring(order: &[String]) -> Cuts {
 
 /// Returns the cuts between two halves that both still reach the first node of `order`, the bridge.
 #[must_use]
-pub fn bridge(order: &[String]) -> Cuts {
+pub fn bridge(order: &[String]) -> NodeCuts {
     order.split_first().map(|(_, rest)| halves(rest)).unwrap_or_default()
 }
 
 /// Returns the cuts that drop packets from the `muted` nodes to all others, but not the reverse.
 #[must_use]
-pub fn one_way(muted: &[String], nodes: &[String]) -> Cuts {
+pub fn one_way(muted: &[String], nodes: &[String]) -> NodeCuts {
     let (silent, others): (Vec<String>, Vec<String>) =
         nodes.iter().cloned().partition(|node| muted.contains(node));
-    one_direction(&silent, &others)
+    cut_one_direction(&silent, &others)
 }
 
 /// Returns the cuts that isolate `node` from all other nodes, in both directions.
 #[must_use]
-pub fn isolate(node: &str, nodes: &[String]) -> Cuts {
+pub fn isolate(node: &str, nodes: &[String]) -> NodeCuts {
     let others: Vec<String> = nodes.iter().filter(|other| *other != node).cloned().collect();
-    both_ways(&[node.to_string()], &others)
+    cut_both_directions(&[node.to_string()], &others)
 }
 
 /// Returns the cuts, in both directions, between a coordinator and the first majority of
 /// `replicas`. It still reaches the rest, so it can serve a read or write whose quorum is too
 /// small.
 #[must_use]
-pub fn cut_coordinator(coordinator: &str, replicas: &[String]) -> Cuts {
+pub fn cut_coordinator(coordinator: &str, replicas: &[String]) -> NodeCuts {
     let n_majority = replicas.len() / 2 + 1;
     let lost: Vec<String> = replicas
         .iter()
@@ -80,23 +80,27 @@ pub fn cut_coordinator(coordinator: &str, replicas: &[String]) -> Cuts {
         .take(n_majority)
         .cloned()
         .collect();
-    both_ways(&[coordinator.to_string()], &lost)
+    cut_both_directions(&[coordinator.to_string()], &lost)
 }
 
-fn both_ways(left: &[String], right: &[String]) -> Cuts {
-    let mut cuts = one_direction(left, right);
-    cuts.extend(one_direction(right, left));
+fn cut_both_directions(left: &[String], right: &[String]) -> NodeCuts {
+    let mut cuts = cut_one_direction(left, right);
+    cuts.extend(cut_one_direction(right, left));
     cuts
 }
 
-fn one_direction(from: &[String], to: &[String]) -> Cuts {
+fn cut_one_direction(from: &[String], to: &[String]) -> NodeCuts {
     from.iter().flat_map(|from| to.iter().map(move |to| (from.clone(), to.clone()))).gather()
 }
 
-fn pairs(order: &[String]) -> impl Iterator<Item = (usize, usize)> {
+fn index_pairs(order: &[String]) -> impl Iterator<Item = (usize, usize)> {
     let n = order.len();
     (0..n).flat_map(move |a| (0..n).map(move |b| (a, b))).filter(|(a, b)| a != b)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NodeCuts as Cuts;
 
 #[cfg(test)]
 mod tests {
@@ -107,7 +111,7 @@ mod tests {
     }
 
     /// Renders one line per sender: `#` for itself, `.` for a working link, `x` for a cut.
-    fn picture(order: &[String], cuts: &Cuts) -> String {
+    fn render_matrix(order: &[String], cuts: &NodeCuts) -> String {
         let cell = |from: &String, to: &String| match cuts.contains(&(from.clone(), to.clone())) {
             _ if from == to => '#',
             true => 'x',
@@ -120,20 +124,20 @@ mod tests {
             .join("\n")
     }
 
-    fn visible(node: &str, order: &[String], cuts: &Cuts) -> BTreeSet<String> {
+    fn reachable_from(node: &str, order: &[String], cuts: &NodeCuts) -> BTreeSet<String> {
         let sees = |other: &&String| {
             *other == node || !cuts.contains(&(node.to_string(), (*other).clone()))
         };
         order.iter().filter(sees).cloned().collect()
     }
 
-    fn is_symmetric(cuts: &Cuts) -> bool {
+    fn is_symmetric(cuts: &NodeCuts) -> bool {
         cuts.iter().all(|(from, to)| cuts.contains(&(to.clone(), from.clone())))
     }
 
     #[test]
     fn halves_of_five_are_two_and_three() {
-        insta::assert_snapshot!(picture(&nodes(5), &halves(&nodes(5))), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &halves(&nodes(5))), @r"
         #.xxx
         .#xxx
         xx#..
@@ -144,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_ring_of_five_sees_both_neighbours() {
-        insta::assert_snapshot!(picture(&nodes(5), &majorities_ring(&nodes(5))), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &majorities_ring(&nodes(5))), @r"
         #.xx.
         .#.xx
         x.#.x
@@ -155,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_ring_of_three_is_a_line() {
-        insta::assert_snapshot!(picture(&nodes(3), &majorities_ring(&nodes(3))), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(3), &majorities_ring(&nodes(3))), @r"
         #.x
         .#.
         x.#
@@ -164,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_bridge_of_five_sees_both_halves() {
-        insta::assert_snapshot!(picture(&nodes(5), &bridge(&nodes(5))), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &bridge(&nodes(5))), @r"
         #....
         .#.xx
         ..#xx
@@ -175,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_muted_node_hears_everybody() {
-        insta::assert_snapshot!(picture(&nodes(5), &one_way(&nodes(5)[1..3], &nodes(5))), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &one_way(&nodes(5)[1..3], &nodes(5))), @r"
         #....
         x#.xx
         x.#xx
@@ -186,7 +190,7 @@ mod tests {
 
     #[test]
     fn an_isolated_node_sees_nobody() {
-        insta::assert_snapshot!(picture(&nodes(5), &isolate("n2", &nodes(5))), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &isolate("n2", &nodes(5))), @r"
         #x...
         x#xxx
         .x#..
@@ -199,7 +203,7 @@ mod tests {
     fn a_coordinator_loses_a_majority_of_the_replicas() {
         let replicas = &nodes(5)[1..4];
         // A coordinator that is not a replica loses two of the three replicas.
-        insta::assert_snapshot!(picture(&nodes(5), &cut_coordinator("n5", replicas)), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &cut_coordinator("n5", replicas)), @r"
         #....
         .#..x
         ..#.x
@@ -207,7 +211,7 @@ mod tests {
         .xx.#
         ");
         // A coordinator that is a replica loses the other two.
-        insta::assert_snapshot!(picture(&nodes(5), &cut_coordinator("n3", replicas)), @r"
+        insta::assert_snapshot!(render_matrix(&nodes(5), &cut_coordinator("n3", replicas)), @r"
         #....
         .#x..
         .x#x.
@@ -222,7 +226,8 @@ mod tests {
             let order = nodes(n);
             let cuts = majorities_ring(&order);
             assert!(is_symmetric(&cuts), "{n}");
-            let seen: BTreeSet<_> = order.iter().map(|node| visible(node, &order, &cuts)).collect();
+            let seen: BTreeSet<_> =
+                order.iter().map(|node| reachable_from(node, &order, &cuts)).collect();
             assert_eq!(seen.len(), n, "two of {n} nodes see the same set");
             let exact = n / 2 + 1;
             let spare = usize::from(n % 4 == 3);
@@ -234,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn no_shape_cuts_a_node_from_itself_or_from_strangers() {
+    fn no_shape_cuts_a_node_from_itself_or_unknown_nodes() {
         for n in 0..=9 {
             let order = nodes(n);
             let first = order.first().map_or("n1", String::as_str);

@@ -42,8 +42,8 @@ impl Pidfd {
     }
 
     /// Waits for the process to exit, reaped or not; returns `false` on timeout.
-    pub(crate) fn wait_until_dead(&self, limit: Duration) -> Result<bool> {
-        wait_until_readable(&self.fd, Instant::now() + limit)
+    pub(crate) fn wait_until_dead(&self, timeout: Duration) -> Result<bool> {
+        wait_until_readable(&self.fd, Instant::now() + timeout)
             .map_err(Error::system(format!("wait for process {}", self.pid)))
     }
 }

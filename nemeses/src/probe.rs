@@ -17,34 +17,34 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::{Deserialize, Serialize};
 
+use crate::deadline::AdaptiveDeadline;
 use crate::ordered::Gather;
-use crate::partition::Cuts;
-use crate::patience::Patience;
-use crate::{Error, Result, Target, netns};
+use crate::partition::NodeCuts;
+use crate::{Error, Result, TargetNode, netns};
 
 /// How long cut links must stay silent after all others have delivered. A datagram between
 /// namespaces takes 5 us, or 36 us at the 99th percentile under load.
 const GRACE: Duration = Duration::from_millis(1);
 /// Initial backoff before resending; it doubles on each retry.
-const REPEAT_MIN: Duration = Duration::from_millis(2);
-const REPEAT_MAX: Duration = Duration::from_millis(50);
+const RESEND_BACKOFF_MIN: Duration = Duration::from_millis(2);
+const RESEND_BACKOFF_MAX: Duration = Duration::from_millis(50);
 /// Maximum number of datagrams read between deadline checks, in case a node floods the probe port.
-const DATAGRAMS_PER_LOOK: usize = 256;
+const DATAGRAMS_PER_POLL: usize = 256;
 
 const MAGIC: [u8; 8] = *b"squallpr";
 const DATAGRAM_BYTES: usize = 20;
 
 /// Probes connectivity with a long-lived UDP socket in each node's namespace.
 #[derive(Debug)]
-pub struct Prober {
-    ends: Vec<End>,
+pub struct PartitionProber {
+    endpoints: Vec<ProbeEndpoint>,
     nonce: u64,
     /// How long cut links must stay silent after all others have delivered.
     grace: Duration,
 }
 
 #[derive(Debug)]
-struct End {
+struct ProbeEndpoint {
     id: String,
     address: SocketAddrV4,
     socket: UdpSocket,
@@ -52,7 +52,7 @@ struct End {
 
 /// The directed links between nodes that delivered a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Matrix {
+pub struct ConnectivityMatrix {
     /// The node names, in the prober's order.
     pub nodes: Vec<String>,
     /// The pairs (from, to) over which a datagram arrived.
@@ -76,25 +76,25 @@ pub struct ProbeReport {
 }
 
 /// Directed links, as pairs of indices into `endpoints`.
-type Places = BTreeSet<(usize, usize)>;
+type LinkIndexSet = BTreeSet<(usize, usize)>;
 
-impl Prober {
+impl PartitionProber {
     /// Opens a socket in every node's namespace.
     ///
     /// # Errors
     /// If a namespace cannot be entered or lacks its node's address.
-    pub fn open(targets: &[Target]) -> Result<Prober> {
-        let ends = targets
+    pub fn open(targets: &[TargetNode]) -> Result<PartitionProber> {
+        let endpoints = targets
             .iter()
-            .map(|target| End::open(&target.id, target.address, &target.namespace))
+            .map(|target| ProbeEndpoint::open(&target.id, target.address, &target.namespace))
             .collect::<Result<_>>()?;
-        Ok(Prober { ends, nonce: 0, grace: GRACE })
+        Ok(PartitionProber { endpoints, nonce: 0, grace: GRACE })
     }
 
     /// Sets the grace period for cut links to the default plus `extra`, because a leak over a
     /// delayed link arrives late.
-    pub fn wait_longer(&mut self, by: Duration) {
-        self.grace = GRACE + by;
+    pub fn wait_longer(&mut self, extra: Duration) {
+        self.grace = GRACE + extra;
     }
 
     /// Sends one datagram over every directed link and returns those that arrive within `wait`.
@@ -102,15 +102,15 @@ impl Prober {
     ///
     /// # Errors
     /// If waiting on the sockets fails.
-    pub fn matrix(&mut self, wait: Duration) -> Result<Matrix> {
-        let all = self.pairs();
-        let mut arrived = Places::new();
+    pub fn matrix(&mut self, wait: Duration) -> Result<ConnectivityMatrix> {
+        let all = self.all_links();
+        let mut arrived = LinkIndexSet::new();
         self.nonce += 1;
         self.send(&all);
         self.receive(&mut arrived, &all, Instant::now() + wait)?;
-        Ok(Matrix {
-            nodes: self.ends.iter().map(|end| end.id.clone()).collect(),
-            passed: arrived.iter().map(|&pair| self.names(pair)).gather(),
+        Ok(ConnectivityMatrix {
+            nodes: self.endpoints.iter().map(|end| end.id.clone()).collect(),
+            passed: arrived.iter().map(|&pair| self.link_names(pair)).gather(),
         })
     }
 
@@ -119,17 +119,21 @@ impl Prober {
     ///
     /// # Errors
     /// If `expected` names an unknown node, or waiting on the sockets fails.
-    pub fn prove(&mut self, expected: &Cuts, bound: Duration) -> Result<ProbeReport> {
-        let (start, limit) = (Instant::now(), Patience::new(bound));
-        let cut = expected.iter().map(|pair| self.places(pair)).collect::<Result<Places>>()?;
-        let must_pass: Places = self.pairs().difference(&cut).copied().gather();
+    pub fn prove(&mut self, expected: &NodeCuts, timeout: Duration) -> Result<ProbeReport> {
+        let (start, deadline) = (Instant::now(), AdaptiveDeadline::new(timeout));
+        let cut = expected
+            .iter()
+            .map(|pair| self.link_indices(pair))
+            .collect::<Result<LinkIndexSet>>()?;
+        let must_pass: LinkIndexSet = self.all_links().difference(&cut).copied().gather();
         for rounds in 1.. {
-            let arrived = self.round(&cut, &must_pass, &limit)?;
-            let leaked: Vec<_> = cut.intersection(&arrived).map(|&pair| self.names(pair)).collect();
+            let arrived = self.run_round(&cut, &must_pass, &deadline)?;
+            let leaked: Vec<_> =
+                cut.intersection(&arrived).map(|&pair| self.link_names(pair)).collect();
             let dead: Vec<_> =
-                must_pass.difference(&arrived).map(|&pair| self.names(pair)).collect();
+                must_pass.difference(&arrived).map(|&pair| self.link_names(pair)).collect();
             let ok = leaked.is_empty() && dead.is_empty();
-            if ok || limit.is_over() {
+            if ok || deadline.is_over() {
                 let took_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
                 return Ok(ProbeReport { ok, leaked, dead, rounds, took_us });
             }
@@ -140,48 +144,62 @@ impl Prober {
     }
 
     /// Runs one probe round and returns the links that delivered one of its datagrams.
-    fn round(&mut self, cut: &Places, must_pass: &Places, limit: &Patience) -> Result<Places> {
+    fn run_round(
+        &mut self,
+        cut: &LinkIndexSet,
+        must_pass: &LinkIndexSet,
+        deadline: &AdaptiveDeadline,
+    ) -> Result<LinkIndexSet> {
         self.nonce += 1;
-        let mut arrived = Places::new();
-        let mut pause = REPEAT_MIN;
+        let mut arrived = LinkIndexSet::new();
+        let mut backoff = RESEND_BACKOFF_MIN;
         loop {
             self.send(cut);
             self.send(&must_pass.difference(&arrived).copied().gather());
-            self.receive(&mut arrived, must_pass, Instant::now() + pause.min(limit.left()))?;
-            if must_pass.is_subset(&arrived) || limit.is_over() {
+            self.receive(
+                &mut arrived,
+                must_pass,
+                Instant::now() + backoff.min(deadline.remaining()),
+            )?;
+            if must_pass.is_subset(&arrived) || deadline.is_over() {
                 break;
             }
-            pause = (pause * 2).min(REPEAT_MAX);
+            backoff = (backoff * 2).min(RESEND_BACKOFF_MAX);
         }
         // Include a link that does not exist, so that the wait lasts for the whole grace period.
-        self.receive(&mut arrived, &self.pairs_and_one_more(), Instant::now() + self.grace)?;
+        self.receive(&mut arrived, &self.all_links_with_sentinel(), Instant::now() + self.grace)?;
         Ok(arrived)
     }
 
     /// Sends a probe datagram over each link; a failed send counts as a lost datagram.
-    fn send(&self, pairs: &Places) {
+    fn send(&self, pairs: &LinkIndexSet) {
         for &(from, to) in pairs {
             let mut datagram = [0; DATAGRAM_BYTES];
             datagram[..8].copy_from_slice(&MAGIC);
             datagram[8..16].copy_from_slice(&self.nonce.to_be_bytes());
             datagram[16..18].copy_from_slice(&(from as u16).to_be_bytes());
             datagram[18..].copy_from_slice(&(to as u16).to_be_bytes());
-            let _ = self.ends[from].socket.send_to(&datagram, self.ends[to].address);
+            let _ = self.endpoints[from].socket.send_to(&datagram, self.endpoints[to].address);
         }
     }
 
     /// Records arrivals until all `awaited` links have delivered or `deadline` passes.
-    fn receive(&self, arrived: &mut Places, wanted: &Places, deadline: Instant) -> Result<()> {
+    fn receive(
+        &self,
+        arrived: &mut LinkIndexSet,
+        awaited: &LinkIndexSet,
+        deadline: Instant,
+    ) -> Result<()> {
         loop {
-            for to in 0..self.ends.len() {
-                self.drain(to, arrived);
+            for to in 0..self.endpoints.len() {
+                self.drain_socket(to, arrived);
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() || wanted.is_subset(arrived) {
+            if left.is_zero() || awaited.is_subset(arrived) {
                 return Ok(());
             }
             let mut polled: Vec<PollFd<'_>> =
-                self.ends.iter().map(|end| PollFd::new(&end.socket, PollFlags::IN)).collect();
+                self.endpoints.iter().map(|end| PollFd::new(&end.socket, PollFlags::IN)).collect();
             let left = Timespec {
                 tv_sec: i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
                 tv_nsec: left.subsec_nanos().into(),
@@ -193,16 +211,16 @@ impl Prober {
         }
     }
 
-    fn drain(&self, to: usize, arrived: &mut Places) {
+    fn drain_socket(&self, to: usize, arrived: &mut LinkIndexSet) {
         let mut datagram = [0; DATAGRAM_BYTES + 1];
-        for _ in 0..DATAGRAMS_PER_LOOK {
+        for _ in 0..DATAGRAMS_PER_POLL {
             let Ok((length, SocketAddr::V4(sender))) =
-                self.ends[to].socket.recv_from(&mut datagram)
+                self.endpoints[to].socket.recv_from(&mut datagram)
             else {
                 return;
             };
-            if let Some(from) = self.sender_of(&datagram[..length], to)
-                && self.ends[from].address == sender
+            if let Some(from) = self.parse_sender(&datagram[..length], to)
+                && self.endpoints[from].address == sender
             {
                 arrived.insert((from, to));
             }
@@ -210,46 +228,46 @@ impl Prober {
     }
 
     /// Returns the sender's index if `datagram` is a probe of this round addressed to `to`.
-    fn sender_of(&self, datagram: &[u8], to: usize) -> Option<usize> {
+    fn parse_sender(&self, datagram: &[u8], to: usize) -> Option<usize> {
         let datagram: &[u8; DATAGRAM_BYTES] = datagram.try_into().ok()?;
         let [magic @ .., f0, f1, t0, t1] = datagram;
         let expected = [MAGIC, self.nonce.to_be_bytes()].concat();
         let from = usize::from(u16::from_be_bytes([*f0, *f1]));
         (magic[..] == expected[..]
             && usize::from(u16::from_be_bytes([*t0, *t1])) == to
-            && from < self.ends.len())
+            && from < self.endpoints.len())
         .then_some(from)
     }
 
-    fn pairs(&self) -> Places {
-        let n = self.ends.len();
+    fn all_links(&self) -> LinkIndexSet {
+        let n = self.endpoints.len();
         (0..n)
             .flat_map(|from| (0..n).map(move |to| (from, to)))
             .filter(|(from, to)| from != to)
             .gather()
     }
 
-    fn pairs_and_one_more(&self) -> Places {
-        let mut pairs = self.pairs();
-        pairs.insert((self.ends.len(), self.ends.len()));
+    fn all_links_with_sentinel(&self) -> LinkIndexSet {
+        let mut pairs = self.all_links();
+        pairs.insert((self.endpoints.len(), self.endpoints.len()));
         pairs
     }
 
-    fn places(&self, (from, to): &(String, String)) -> Result<(usize, usize)> {
-        let place = |id: &String| {
-            let found = self.ends.iter().position(|end| end.id == *id);
+    fn link_indices(&self, (from, to): &(String, String)) -> Result<(usize, usize)> {
+        let index_of = |id: &String| {
+            let found = self.endpoints.iter().position(|end| end.id == *id);
             found.ok_or_else(|| Error::Unusable(format!("unknown node `{id}`")))
         };
-        Ok((place(from)?, place(to)?))
+        Ok((index_of(from)?, index_of(to)?))
     }
 
-    fn names(&self, (from, to): (usize, usize)) -> (String, String) {
-        (self.ends[from].id.clone(), self.ends[to].id.clone())
+    fn link_names(&self, (from, to): (usize, usize)) -> (String, String) {
+        (self.endpoints[from].id.clone(), self.endpoints[to].id.clone())
     }
 }
 
-impl End {
-    fn open(id: &str, address: Ipv4Addr, namespace: &std::path::Path) -> Result<End> {
+impl ProbeEndpoint {
+    fn open(id: &str, address: Ipv4Addr, namespace: &std::path::Path) -> Result<ProbeEndpoint> {
         let namespace = netns::open(namespace)?;
         let open = || -> std::io::Result<(UdpSocket, SocketAddr)> {
             let socket = UdpSocket::bind((address, 0))?;
@@ -259,12 +277,16 @@ impl End {
         };
         let (socket, bound) = netns::in_namespace(namespace, open)?
             .map_err(Error::system(format!("open a probe socket in node `{id}`")))?;
-        Ok(End { id: id.to_string(), address: SocketAddrV4::new(address, bound.port()), socket })
+        Ok(ProbeEndpoint {
+            id: id.to_string(),
+            address: SocketAddrV4::new(address, bound.port()),
+            socket,
+        })
     }
 }
 
 /// Prints one line per sender: `#` for itself, `.` for delivered, `x` for not delivered.
-impl fmt::Display for Matrix {
+impl fmt::Display for ConnectivityMatrix {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for from in &self.nodes {
             for to in &self.nodes {
@@ -287,72 +309,79 @@ impl fmt::Display for Matrix {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ConnectivityMatrix as Matrix, PartitionProber as Prober};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const BOUND: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Returns a prober with `n` endpoints on loopback, which need no namespaces.
-    fn prober(n: usize) -> Prober {
+    fn loopback_prober(n: usize) -> PartitionProber {
         let end = |number: usize| {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             socket.set_nonblocking(true).unwrap();
             let SocketAddr::V4(address) = socket.local_addr().unwrap() else {
                 unreachable!("bound to IPv4")
             };
-            End { id: format!("n{number}"), address, socket }
+            ProbeEndpoint { id: format!("n{number}"), address, socket }
         };
-        Prober { ends: (1..=n).map(end).collect(), nonce: 0, grace: GRACE }
+        PartitionProber { endpoints: (1..=n).map(end).collect(), nonce: 0, grace: GRACE }
     }
 
     #[test]
     fn every_pair_passes_where_nothing_is_cut() {
-        let report = prober(5).prove(&Cuts::new(), BOUND).unwrap();
+        let report = loopback_prober(5).prove(&NodeCuts::new(), TIMEOUT).unwrap();
         assert!(report.ok && report.dead.is_empty() && report.leaked.is_empty(), "{report:?}");
     }
 
     #[test]
     fn a_cut_that_does_not_cut_is_a_leak() {
         let pair = ("n1".to_string(), "n2".to_string());
-        let report =
-            prober(3).prove(&Cuts::from([pair.clone()]), Duration::from_millis(20)).unwrap();
+        let report = loopback_prober(3)
+            .prove(&NodeCuts::from([pair.clone()]), Duration::from_millis(20))
+            .unwrap();
         assert_eq!((report.ok, report.leaked, report.dead), (false, vec![pair], vec![]));
     }
 
     #[test]
-    fn rubbish_old_and_forged_datagrams_prove_nothing() {
-        let mut prober = prober(2);
+    fn malformed_old_and_forged_datagrams_are_ignored() {
+        let mut prober = loopback_prober(2);
         prober.nonce = 7;
         let valid = [&MAGIC[..], &7u64.to_be_bytes(), &[0, 0, 0, 1]].concat();
         let old = [&MAGIC[..], &6u64.to_be_bytes(), &[0, 0, 0, 1]].concat();
         let to_another = [&MAGIC[..], &7u64.to_be_bytes(), &[0, 0, 0, 0]].concat();
         let from_nobody = [&MAGIC[..], &7u64.to_be_bytes(), &[255, 255, 0, 1]].concat();
         let too_long = [&valid[..], &[0]].concat();
-        let receiver = prober.ends[1].address;
+        let receiver = prober.endpoints[1].address;
         let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
         stranger.send_to(&valid, receiver).unwrap();
         for datagram in [&b""[..], b"rubbish", &old, &to_another, &from_nobody, &too_long] {
-            prober.ends[0].socket.send_to(datagram, receiver).unwrap();
+            prober.endpoints[0].socket.send_to(datagram, receiver).unwrap();
         }
-        let mut arrived = Places::new();
+        let mut arrived = LinkIndexSet::new();
         prober
             .receive(
                 &mut arrived,
-                &Places::from([(0, 1)]),
+                &LinkIndexSet::from([(0, 1)]),
                 Instant::now() + Duration::from_millis(20),
             )
             .unwrap();
-        assert_eq!(arrived, Places::new());
-        prober.ends[0].socket.send_to(&valid, receiver).unwrap();
-        prober.receive(&mut arrived, &Places::from([(0, 1)]), Instant::now() + BOUND).unwrap();
-        assert_eq!(arrived, Places::from([(0, 1)]));
+        assert_eq!(arrived, LinkIndexSet::new());
+        prober.endpoints[0].socket.send_to(&valid, receiver).unwrap();
+        prober
+            .receive(&mut arrived, &LinkIndexSet::from([(0, 1)]), Instant::now() + TIMEOUT)
+            .unwrap();
+        assert_eq!(arrived, LinkIndexSet::from([(0, 1)]));
     }
 
     #[test]
     fn a_matrix_is_drawn_one_line_per_sender() {
         let passed = BTreeSet::from([("n1".to_string(), "n2".to_string())]);
-        insta::assert_snapshot!(Matrix { nodes: vec!["n1".into(), "n2".into()], passed }, @r"
+        insta::assert_snapshot!(ConnectivityMatrix { nodes: vec!["n1".into(), "n2".into()], passed }, @r"
         #. n1
         x# n2
         ");

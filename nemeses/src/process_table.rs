@@ -14,14 +14,14 @@ use crate::{Error, Result};
 ///
 /// # Errors
 /// If `/proc` cannot be read. If init has exited, the list is empty.
-pub fn processes_of(init_pid: u32) -> Result<Vec<u32>> {
-    Ok(family(init_pid)?.into_iter().map(|process| process.pid).collect())
+pub fn namespace_pids(init_pid: u32) -> Result<Vec<u32>> {
+    Ok(namespace_processes(init_pid)?.into_iter().map(|process| process.pid).collect())
 }
 
 /// Returns the `roots` and all their descendants.
-pub(crate) fn with_descendants(first: &[u32]) -> BTreeSet<u32> {
+pub(crate) fn with_descendants(roots: &[u32]) -> BTreeSet<u32> {
     let parents = read_parents().unwrap_or_default();
-    let mut all: BTreeSet<u32> = first.iter().copied().collect();
+    let mut all: BTreeSet<u32> = roots.iter().copied().collect();
     loop {
         let is_new = |(pid, parent): &(&u32, &u32)| all.contains(parent) && !all.contains(pid);
         let found: Vec<u32> = parents.iter().filter(is_new).map(|(pid, _)| *pid).collect();
@@ -34,7 +34,7 @@ pub(crate) fn with_descendants(first: &[u32]) -> BTreeSet<u32> {
 
 /// A live process of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Process {
+pub(crate) struct ProcessEntry {
     pub(crate) pid: u32,
     pub(crate) parent: u32,
     /// State letters of the live threads; never empty. A process stays alive in its other threads
@@ -43,13 +43,14 @@ pub(crate) struct Process {
 }
 
 /// Returns the processes that [`namespace_pids`] lists, ordered by PID.
-pub(crate) fn family(init_pid: u32) -> Result<Vec<Process>> {
+pub(crate) fn namespace_processes(init_pid: u32) -> Result<Vec<ProcessEntry>> {
     let parents = read_parents()?;
-    let namespace = namespace_of(init_pid);
+    let namespace = read_pid_namespace(init_pid);
     let mut inside = BTreeSet::from([init_pid]);
     loop {
         let belongs = |pid: u32, parent: u32| {
-            inside.contains(&parent) || (namespace.is_some() && namespace_of(pid) == namespace)
+            inside.contains(&parent)
+                || (namespace.is_some() && read_pid_namespace(pid) == namespace)
         };
         let found: Vec<u32> = parents
             .iter()
@@ -62,10 +63,10 @@ pub(crate) fn family(init_pid: u32) -> Result<Vec<Process>> {
         inside.extend(found);
     }
     inside.remove(&init_pid);
-    let live = inside.into_iter().map(|pid| Process {
+    let live = inside.into_iter().map(|pid| ProcessEntry {
         pid,
         parent: parents[&pid],
-        states: live_states(pid),
+        states: live_thread_states(pid),
     });
     Ok(live.filter(|process| !process.states.is_empty()).collect())
 }
@@ -88,8 +89,8 @@ fn is_pending_stop(line: &str) -> bool {
 fn read_parents() -> Result<BTreeMap<u32, u32>> {
     let fail = || "list the processes in /proc";
     let mut parents = BTreeMap::new();
-    for folder in fs::read_dir("/proc").map_err(Error::system(fail()))? {
-        let name = folder.map_err(Error::system(fail()))?.file_name();
+    for entry in fs::read_dir("/proc").map_err(Error::system(fail()))? {
+        let name = entry.map_err(Error::system(fail()))?.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
             continue;
         };
@@ -104,25 +105,25 @@ fn read_parents() -> Result<BTreeMap<u32, u32>> {
 }
 
 /// The state and parent fields of `/proc/PID/stat`.
-struct Stat {
+struct ProcStat {
     state: char,
     parent: u32,
 }
 
 /// Parses a line such as `123 (any) name)) S 1 …`. The name may contain any character, so it ends
 /// at the last parenthesis.
-fn parse_stat(line: &str) -> Option<Stat> {
+fn parse_stat(line: &str) -> Option<ProcStat> {
     let mut fields = line.rsplit_once(')')?.1.split_whitespace();
-    Some(Stat { state: fields.next()?.chars().next()?, parent: fields.next()?.parse().ok()? })
+    Some(ProcStat { state: fields.next()?.chars().next()?, parent: fields.next()?.parse().ok()? })
 }
 
 /// Returns the PID namespace of a process, or `None` if it has exited or is inaccessible; only
 /// ancestry then decides membership.
-fn namespace_of(pid: u32) -> Option<PathBuf> {
+fn read_pid_namespace(pid: u32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/ns/pid")).ok()
 }
 
-fn live_states(pid: u32) -> Vec<char> {
+fn live_thread_states(pid: u32) -> Vec<char> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let lines = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
     let states = lines.filter_map(|line| parse_stat(&line)).map(|stat| stat.state);
@@ -145,8 +146,8 @@ mod tests {
     #[test]
     fn this_process_is_alive() {
         assert!(read_parents().unwrap().contains_key(&std::process::id()));
-        assert!(!live_states(std::process::id()).is_empty());
-        assert!(live_states(0).is_empty(), "there is no such process");
+        assert!(!live_thread_states(std::process::id()).is_empty());
+        assert!(live_thread_states(0).is_empty(), "there is no such process");
     }
 
     #[test]
@@ -157,8 +158,8 @@ mod tests {
             .spawn()
             .unwrap();
         let mut line = String::new();
-        let said = child.stdout.take().unwrap();
-        std::io::BufRead::read_line(&mut std::io::BufReader::new(said), &mut line).unwrap();
+        let stdout = child.stdout.take().unwrap();
+        std::io::BufRead::read_line(&mut std::io::BufReader::new(stdout), &mut line).unwrap();
         let sleeper: u32 = line.trim().parse().unwrap();
         let found = with_descendants(&[child.id()]);
         crate::process::signal(sleeper, crate::process::Signal::Kill).unwrap();

@@ -18,30 +18,30 @@ const ERROR_TEXT_BYTES_MAX: u64 = 4 << 10;
 /// Returns the directories to search for programs: those in `PATH`, then the three `sbin`
 /// directories that an ordinary user's `PATH` omits.
 #[must_use]
-pub fn program_folders() -> Vec<PathBuf> {
+pub fn program_directories() -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut folders: Vec<PathBuf> =
-        std::env::split_paths(&path).filter(|folder| folder.is_absolute()).collect();
-    for folder in ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from) {
-        if !folders.contains(&folder) {
-            folders.push(folder);
+    let mut dirs: Vec<PathBuf> =
+        std::env::split_paths(&path).filter(|dir| dir.is_absolute()).collect();
+    for dir in ["/usr/local/sbin", "/usr/sbin", "/sbin"].map(PathBuf::from) {
+        if !dirs.contains(&dir) {
+            dirs.push(dir);
         }
     }
-    folders
+    dirs
 }
 
 /// Returns the path of the first file called `name` in `dirs`.
-pub(crate) fn find(name: &str, folders: &[PathBuf]) -> Option<PathBuf> {
-    folders.iter().map(|folder| folder.join(name)).find(|path| path.is_file())
+pub(crate) fn find_program(name: &str, dirs: &[PathBuf]) -> Option<PathBuf> {
+    dirs.iter().map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 /// Runs a program in the calling thread's network namespace and returns its standard output. Input
 /// and output use in-memory files, so that no pipe can fill up and block.
-pub(crate) fn run(
+pub(crate) fn run_program(
     program: &Path,
     arguments: &[&str],
     input: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<String> {
     let name = || program.display().to_string();
     let prepare = || -> std::io::Result<(File, File, File)> {
@@ -67,7 +67,7 @@ pub(crate) fn run(
     };
     let mut child = start().map_err(Error::system(format!("start `{}`", name())))?;
     let in_time = match Pidfd::open(child.id())? {
-        Some(pidfd) => pidfd.wait_until_dead(limit)?,
+        Some(pidfd) => pidfd.wait_until_dead(timeout)?,
         None => true,
     };
     if !in_time {
@@ -77,21 +77,21 @@ pub(crate) fn run(
     if !in_time {
         return Err(Error::Late {
             what: format!("`{}`", name()),
-            limit_ms: limit.as_millis() as u64,
+            limit_ms: timeout.as_millis() as u64,
         });
     }
     if !status.success() {
-        let stderr = read_back(&mut stderr, ERROR_TEXT_BYTES_MAX)
+        let stderr = read_from_start(&mut stderr, ERROR_TEXT_BYTES_MAX)
             .unwrap_or_default()
             .trim()
             .replace('\n', "; ");
         return Err(Error::Program { program: name(), status: status.to_string(), stderr });
     }
-    read_back(&mut stdout, OUTPUT_BYTES_MAX)
+    read_from_start(&mut stdout, OUTPUT_BYTES_MAX)
         .map_err(Error::system(format!("read the output of `{}`", name())))
 }
 
-fn read_back(file: &mut File, bytes_max: u64) -> std::io::Result<String> {
+fn read_from_start(file: &mut File, bytes_max: u64) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(0))?;
     file.take(bytes_max).read_to_end(&mut bytes)?;
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     fn shell(script: &str, input: &str, limit_ms: u64) -> Result<String> {
-        run(Path::new("/bin/sh"), &["-c", script], input, Duration::from_millis(limit_ms))
+        run_program(Path::new("/bin/sh"), &["-c", script], input, Duration::from_millis(limit_ms))
     }
 
     #[test]
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn says_that_a_program_is_missing() {
-        assert_eq!(find("no-such-program", &program_folders()), None);
-        assert!(run(Path::new("/no/such"), &[], "", Duration::from_secs(1)).is_err());
+        assert_eq!(find_program("no-such-program", &program_directories()), None);
+        assert!(run_program(Path::new("/no/such"), &[], "", Duration::from_secs(1)).is_err());
     }
 }

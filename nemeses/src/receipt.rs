@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::balancer::BalancerReport;
-use crate::clock::{Seen, Set};
+use crate::clock::{ClockChange, ClockEvidence};
 use crate::disk::probe::DiskReport;
 use crate::effect::EffectReport;
-use crate::fault::{Pulse, Resolved};
+use crate::fault::{DutyCycle, ResolvedFault};
 use crate::limits::descriptors::DescriptorLimits;
-use crate::limits::load::{Burnt, Exhausted};
-use crate::links::Applied;
+use crate::limits::load::{CpuLimitReport, OomKillReport};
+use crate::link_control::AppliedLinks;
 use crate::probe::ProbeReport;
-use crate::process::{Killed, Paused};
+use crate::process::{KillReport, PauseReport};
 
 /// The record of a fault's injection: its resolved targets and how it was applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,22 +29,22 @@ pub struct Receipt {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub back_end: String,
     /// The fault's targets and the state that it imposed.
-    pub resolved: Resolved,
+    pub resolved: ResolvedFault,
     /// The back end and duration of the change to the links, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub links: Option<Applied>,
+    pub links: Option<AppliedLinks>,
     /// The nodes whose clocks were set, and how long that took.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub clocks: BTreeMap<String, Set>,
+    pub clocks: BTreeMap<String, ClockChange>,
     /// The on/off cycle of an intermittent fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub beat: Option<Pulse>,
+    pub beat: Option<DutyCycle>,
     /// Time spent waiting for the targets to become known after the fault was due, in milliseconds.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waited_ms: u64,
     /// The event that triggered the fault, if it had a trigger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trigger: Option<Triggered>,
+    pub trigger: Option<TriggerRecord>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -54,7 +54,7 @@ fn is_zero(number: &u64) -> bool {
 /// The record of the event that triggered a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Triggered {
+pub struct TriggerRecord {
     /// Description of the awaited event.
     pub event: String,
     /// The node on which the event occurred, if any.
@@ -85,7 +85,7 @@ pub struct HeldPacket {
 /// The observations of the probes that verify an injection or a heal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Proof {
+pub struct ProbeEvidence {
     /// Whether at least one probe ran and all saw the expected effect.
     pub ok: bool,
     /// The probed node, if the evidence concerns a single node.
@@ -99,19 +99,19 @@ pub struct Proof {
     pub effect: Option<EffectReport>,
     /// The result of killing a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub killed: Option<Killed>,
+    pub killed: Option<KillReport>,
     /// The states of a node's processes after a pause or resume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub processes: Option<Paused>,
+    pub processes: Option<PauseReport>,
     /// The reading of a node's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub clock: Option<Seen>,
+    pub clock: Option<ClockEvidence>,
     /// The result of running a CPU burner in the node's cgroup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpu: Option<Burnt>,
+    pub cpu: Option<CpuLimitReport>,
     /// The result of running a memory hog in the node's cgroup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub memory: Option<Exhausted>,
+    pub memory: Option<OomKillReport>,
     /// The file descriptor limits of the node's processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub descriptors: Option<DescriptorLimits>,
@@ -123,14 +123,14 @@ pub struct Proof {
     pub balancer: Option<BalancerReport>,
     /// The system's response to a request, and the state that it then reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub answered: Option<Answered>,
+    pub answered: Option<SystemResponse>,
 }
 
 /// The result of a request to the system under test, such as a leadership transfer or membership
 /// change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Answered {
+pub struct SystemResponse {
     /// Whether a leader reports the requested change.
     pub ok: bool,
     /// One-line summary of the observation.
@@ -139,104 +139,113 @@ pub struct Answered {
     pub duration_us: u64,
 }
 
-impl Proof {
+impl ProbeEvidence {
     /// Attributes the evidence to `node`.
     #[must_use]
-    pub fn on(self, node: &str) -> Proof {
-        Proof { node: Some(node.to_owned()), ..self }
+    pub fn with_node(self, node: &str) -> ProbeEvidence {
+        ProbeEvidence { node: Some(node.to_owned()), ..self }
     }
 }
 
-impl From<ProbeReport> for Proof {
-    fn from(report: ProbeReport) -> Proof {
-        Proof { ok: report.ok, links: Some(report), ..Proof::default() }
+impl From<ProbeReport> for ProbeEvidence {
+    fn from(report: ProbeReport) -> ProbeEvidence {
+        ProbeEvidence { ok: report.ok, links: Some(report), ..ProbeEvidence::default() }
     }
 }
 
-impl From<EffectReport> for Proof {
-    fn from(report: EffectReport) -> Proof {
-        Proof { ok: report.ok, effect: Some(report), ..Proof::default() }
+impl From<EffectReport> for ProbeEvidence {
+    fn from(report: EffectReport) -> ProbeEvidence {
+        ProbeEvidence { ok: report.ok, effect: Some(report), ..ProbeEvidence::default() }
     }
 }
 
-impl From<Killed> for Proof {
-    fn from(killed: Killed) -> Proof {
-        Proof { ok: killed.ok, killed: Some(killed), ..Proof::default() }
+impl From<KillReport> for ProbeEvidence {
+    fn from(killed: KillReport) -> ProbeEvidence {
+        ProbeEvidence { ok: killed.ok, killed: Some(killed), ..ProbeEvidence::default() }
     }
 }
 
-impl From<DiskReport> for Proof {
-    fn from(report: DiskReport) -> Proof {
-        Proof {
+impl From<DiskReport> for ProbeEvidence {
+    fn from(report: DiskReport) -> ProbeEvidence {
+        ProbeEvidence {
             ok: report.ok,
             node: Some(report.node.clone()),
             disk: Some(report),
-            ..Proof::default()
+            ..ProbeEvidence::default()
         }
     }
 }
 
-impl From<BalancerReport> for Proof {
-    fn from(report: BalancerReport) -> Proof {
-        Proof { ok: report.ok, balancer: Some(report), ..Proof::default() }
+impl From<BalancerReport> for ProbeEvidence {
+    fn from(report: BalancerReport) -> ProbeEvidence {
+        ProbeEvidence { ok: report.ok, balancer: Some(report), ..ProbeEvidence::default() }
     }
 }
 
-impl From<Paused> for Proof {
-    fn from(paused: Paused) -> Proof {
-        Proof { ok: paused.ok, processes: Some(paused), ..Proof::default() }
+impl From<PauseReport> for ProbeEvidence {
+    fn from(paused: PauseReport) -> ProbeEvidence {
+        ProbeEvidence { ok: paused.ok, processes: Some(paused), ..ProbeEvidence::default() }
     }
 }
 
-impl From<Seen> for Proof {
-    fn from(seen: Seen) -> Proof {
-        Proof { ok: seen.ok, node: Some(seen.node.clone()), clock: Some(seen), ..Proof::default() }
+impl From<ClockEvidence> for ProbeEvidence {
+    fn from(reading: ClockEvidence) -> ProbeEvidence {
+        ProbeEvidence {
+            ok: reading.ok,
+            node: Some(reading.node.clone()),
+            clock: Some(reading),
+            ..ProbeEvidence::default()
+        }
     }
 }
 
-impl From<Burnt> for Proof {
-    fn from(burnt: Burnt) -> Proof {
-        Proof { ok: burnt.ok, cpu: Some(burnt), ..Proof::default() }
+impl From<CpuLimitReport> for ProbeEvidence {
+    fn from(report: CpuLimitReport) -> ProbeEvidence {
+        ProbeEvidence { ok: report.ok, cpu: Some(report), ..ProbeEvidence::default() }
     }
 }
 
-impl From<Exhausted> for Proof {
-    fn from(exhausted: Exhausted) -> Proof {
-        Proof { ok: exhausted.ok, memory: Some(exhausted), ..Proof::default() }
+impl From<OomKillReport> for ProbeEvidence {
+    fn from(report: OomKillReport) -> ProbeEvidence {
+        ProbeEvidence { ok: report.ok, memory: Some(report), ..ProbeEvidence::default() }
     }
 }
 
-impl From<DescriptorLimits> for Proof {
-    fn from(limits: DescriptorLimits) -> Proof {
-        Proof { ok: limits.ok, descriptors: Some(limits), ..Proof::default() }
+impl From<DescriptorLimits> for ProbeEvidence {
+    fn from(limits: DescriptorLimits) -> ProbeEvidence {
+        ProbeEvidence { ok: limits.ok, descriptors: Some(limits), ..ProbeEvidence::default() }
     }
 }
 
-impl From<Answered> for Proof {
-    fn from(answered: Answered) -> Proof {
-        Proof { ok: answered.ok, answered: Some(answered), ..Proof::default() }
+impl From<SystemResponse> for ProbeEvidence {
+    fn from(response: SystemResponse) -> ProbeEvidence {
+        ProbeEvidence { ok: response.ok, answered: Some(response), ..ProbeEvidence::default() }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ProbeEvidence as Proof, SystemResponse as Answered, TriggerRecord as Triggered};
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::links::BackEnd;
+    use crate::link_control::BackEnd;
     use crate::partition::isolate;
-    use crate::world::State;
+    use crate::world::DesiredState;
 
     #[test]
     fn a_receipt_is_enough_to_inject_the_same_again() {
         let cuts = isolate("n1", &["n1", "n2"].map(String::from));
-        let resolved = Resolved {
+        let resolved = ResolvedFault {
             nodes: vec!["n1".into()],
             key: None,
-            state: State { cuts, ..State::default() },
+            state: DesiredState { cuts, ..DesiredState::default() },
         };
         let receipt = Receipt {
             back_end: "nftables".into(),
             resolved,
-            links: Some(Applied {
+            links: Some(AppliedLinks {
                 back_end: BackEnd::Nftables,
                 shaping: None,
                 n_cuts: 2,
@@ -256,10 +265,15 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_says_first_whether_it_is_one() {
+    fn evidence_serialises_ok_first() {
         let leaked = vec![("n1".to_string(), "n2".to_string())];
-        let proof =
-            Proof::from(ProbeReport { ok: false, leaked, dead: vec![], rounds: 9, took_us: 5_000 });
+        let proof = ProbeEvidence::from(ProbeReport {
+            ok: false,
+            leaked,
+            dead: vec![],
+            rounds: 9,
+            took_us: 5_000,
+        });
         let text = serde_json::to_string(&proof).unwrap();
         insta::assert_snapshot!(text, @r#"{"ok":false,"links":{"ok":false,"leaked":[["n1","n2"]],"dead":[],"rounds":9,"took_us":5000}}"#);
     }

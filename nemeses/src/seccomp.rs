@@ -10,28 +10,28 @@ use std::sync::Arc;
 /// The `AUDIT_ARCH_*` value of this target (`linux/audit.h`): the ELF machine number plus the flags
 /// for 64 bits and little-endian.
 #[cfg(target_arch = "x86_64")]
-const ARCHITECTURE: u32 = 62 | 0xC000_0000;
+const AUDIT_ARCH: u32 = 62 | 0xC000_0000;
 #[cfg(target_arch = "aarch64")]
-const ARCHITECTURE: u32 = 183 | 0xC000_0000;
+const AUDIT_ARCH: u32 = 183 | 0xC000_0000;
 
 /// A filter rule: the system call `number` is intercepted if all conditions hold.
-pub(crate) struct Rule {
+pub(crate) struct SeccompRule {
     pub(crate) number: libc::c_long,
-    pub(crate) conditions: Vec<Condition>,
+    pub(crate) conditions: Vec<ArgumentCondition>,
 }
 
 /// A condition on the lower 32 bits of a system call argument.
 #[derive(Clone, Copy)]
-pub(crate) enum Condition {
+pub(crate) enum ArgumentCondition {
     /// The argument's bits under `mask` equal `value`.
-    Bits { argument: usize, mask: libc::c_int, value: libc::c_int },
+    MaskedEquals { argument: usize, mask: libc::c_int, value: libc::c_int },
     /// The argument is a non-null pointer.
-    Given { argument: usize },
+    NonNull { argument: usize },
 }
 
 /// An intercepted system call that is blocked until the listener responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Call {
+pub(crate) struct PendingSyscall {
     pub(crate) id: u64,
     /// ID of the calling thread, in the PID namespace of the process that holds this value.
     pub(crate) thread: u32,
@@ -39,9 +39,9 @@ pub(crate) struct Call {
     pub(crate) arguments: [u64; 6],
 }
 
-impl Call {
+impl PendingSyscall {
     /// Length of the encoding that `to_bytes` produces.
-    pub(crate) const BYTES: usize = 9 * 8;
+    pub(crate) const ENCODED_BYTES: usize = 9 * 8;
 
     /// Encodes the call for forwarding to the node's init process.
     pub(crate) fn to_bytes(self) -> Vec<u8> {
@@ -49,9 +49,9 @@ impl Call {
         head.into_iter().chain(self.arguments).flat_map(u64::to_ne_bytes).collect()
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8; Call::BYTES]) -> Call {
+    pub(crate) fn from_bytes(bytes: &[u8; PendingSyscall::ENCODED_BYTES]) -> PendingSyscall {
         let word = |index: usize| u64::from_ne_bytes(bytes.as_chunks().0[index]);
-        Call {
+        PendingSyscall {
             id: word(0),
             thread: word(1) as u32,
             number: word(2).cast_signed(),
@@ -60,44 +60,48 @@ impl Call {
     }
 
     /// Returns the argument at `index` as a C `int`.
-    pub(crate) fn int(&self, argument: usize) -> libc::c_int {
-        (self.arguments[argument] as u32).cast_signed()
+    pub(crate) fn int_argument(&self, index: usize) -> libc::c_int {
+        (self.arguments[index] as u32).cast_signed()
     }
 
     /// Opens `/proc/TID/mem` of the calling process.
-    pub(crate) fn memory(&self) -> io::Result<File> {
+    pub(crate) fn open_memory(&self) -> io::Result<File> {
         File::open(format!("/proc/{}/mem", self.thread))
     }
 }
 
 /// A seccomp_unotify(2) descriptor, which receives and answers intercepted system calls.
 #[derive(Clone, Debug)]
-pub(crate) struct Listener(Arc<OwnedFd>);
+pub(crate) struct SeccompListener(Arc<OwnedFd>);
 
-impl From<OwnedFd> for Listener {
-    fn from(descriptor: OwnedFd) -> Listener {
-        Listener(Arc::new(descriptor))
+impl From<OwnedFd> for SeccompListener {
+    fn from(descriptor: OwnedFd) -> SeccompListener {
+        SeccompListener(Arc::new(descriptor))
     }
 }
 
-impl AsFd for Listener {
+impl AsFd for SeccompListener {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
 #[allow(unsafe_code, reason = "no safe wrapper exists for the requests of seccomp_unotify(2)")]
-impl Listener {
+impl SeccompListener {
     /// Installs a filter that intercepts the matching system calls of this thread and its future
     /// descendants. Unless `interruptible`, only a fatal signal aborts a received call.
-    pub(crate) fn install(rules: &[Rule], interruptible: bool) -> io::Result<Listener> {
-        let mut filter = compile(rules);
-        let plain = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
+    pub(crate) fn install(
+        rules: &[SeccompRule],
+        interruptible: bool,
+    ) -> io::Result<SeccompListener> {
+        let mut filter = compile_filter(rules);
+        let base_flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
         // Without this flag, frequent signals (as in Go programs) would restart the call each time.
         // Kernels before 5.19 lack the flag, hence the fallback.
-        let patient = plain | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
-        let installed = install(&mut filter, if interruptible { plain } else { patient });
-        installed.or_else(|_| install(&mut filter, plain)).map(Listener::from)
+        let killable_flags = base_flags | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
+        let installed =
+            install_filter(&mut filter, if interruptible { base_flags } else { killable_flags });
+        installed.or_else(|_| install_filter(&mut filter, base_flags)).map(SeccompListener::from)
     }
 
     /// Duplicates the listener's file descriptor.
@@ -106,7 +110,7 @@ impl Listener {
     }
 
     /// Blocks until the next system call is intercepted.
-    pub(crate) fn receive(&self) -> io::Result<Call> {
+    pub(crate) fn receive(&self) -> io::Result<PendingSyscall> {
         // SAFETY: the struct contains only integers, and the kernel requires it to be zeroed.
         let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
         // SAFETY: the kernel writes one `seccomp_notif` into `call`.
@@ -117,22 +121,22 @@ impl Listener {
             return Err(io::Error::last_os_error());
         }
         let libc::seccomp_data { nr, args, .. } = call.data;
-        Ok(Call { id: call.id, thread: call.pid, number: nr.into(), arguments: args })
+        Ok(PendingSyscall { id: call.id, thread: call.pid, number: nr.into(), arguments: args })
     }
 
     /// Completes `call` with a return value (`Ok`) or an errno (`Err`).
-    pub(crate) fn answer(&self, call: &Call, result: Result<i32, i32>) {
+    pub(crate) fn respond(&self, call: &PendingSyscall, result: Result<i32, i32>) {
         let (val, error) = (result.unwrap_or(0).into(), -result.err().unwrap_or(0));
-        self.send(&libc::seccomp_notif_resp { id: call.id, val, error, flags: 0 });
+        self.send_response(&libc::seccomp_notif_resp { id: call.id, val, error, flags: 0 });
     }
 
     /// Lets the kernel execute `call` normally.
-    pub(crate) fn pass_to_kernel(&self, call: &Call) {
+    pub(crate) fn pass_to_kernel(&self, call: &PendingSyscall) {
         let flags = libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32;
-        self.send(&libc::seccomp_notif_resp { id: call.id, val: 0, error: 0, flags });
+        self.send_response(&libc::seccomp_notif_resp { id: call.id, val: 0, error: 0, flags });
     }
 
-    fn send(&self, response: &libc::seccomp_notif_resp) {
+    fn send_response(&self, response: &libc::seccomp_notif_resp) {
         // SAFETY: the kernel only reads `response`, which outlives the ioctl. The ioctl fails if
         // the calling process has died, in which case no response is needed.
         unsafe {
@@ -145,7 +149,7 @@ impl Listener {
     }
 
     /// Returns whether `call` is still blocked; a signal may have interrupted it.
-    pub(crate) fn is_waiting(&self, call: &Call) -> bool {
+    pub(crate) fn is_waiting(&self, call: &PendingSyscall) -> bool {
         // SAFETY: the kernel only reads `call.id`, which outlives the ioctl.
         unsafe {
             libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)
@@ -155,34 +159,35 @@ impl Listener {
 }
 
 /// Compiles `rules` to a BPF program. A rule that does not match jumps to the next rule.
-fn compile(rules: &[Rule]) -> Vec<libc::sock_filter> {
-    let load = |at: usize| instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at as u32);
+fn compile_filter(rules: &[SeccompRule]) -> Vec<libc::sock_filter> {
+    let load =
+        |at: usize| bpf_instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, at as u32);
     let compare = |to: u32, if_equal: u8, if_not: u8| {
-        instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, if_equal, if_not, to)
+        bpf_instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, if_equal, if_not, to)
     };
-    let answer = |answer: u32| instruction(libc::BPF_RET | libc::BPF_K, 0, 0, answer);
+    let answer = |answer: u32| bpf_instruction(libc::BPF_RET | libc::BPF_K, 0, 0, answer);
     let mut filter = vec![
         load(offset_of!(libc::seccomp_data, arch)),
-        compare(ARCHITECTURE, 1, 0),
+        compare(AUDIT_ARCH, 1, 0),
         answer(libc::SECCOMP_RET_ALLOW),
     ];
-    for Rule { number, conditions } in rules {
+    for SeccompRule { number, conditions } in rules {
         // Jump distance: three instructions for each remaining condition, plus the return.
         let to_next_rule = |n_done: usize| (3 * (conditions.len() - n_done) + 1) as u8;
         filter.push(load(offset_of!(libc::seccomp_data, nr)));
         filter.push(compare(*number as u32, 0, to_next_rule(0)));
         for (n_done, condition) in (1..).zip(conditions) {
             let (argument, mask, comparison) = match *condition {
-                Condition::Bits { argument, mask, value } => {
+                ArgumentCondition::MaskedEquals { argument, mask, value } => {
                     (argument, mask, compare(value.cast_unsigned(), 0, to_next_rule(n_done)))
                 }
-                Condition::Given { argument } => {
+                ArgumentCondition::NonNull { argument } => {
                     (argument, -1, compare(0, to_next_rule(n_done), 0))
                 }
             };
             let and = libc::BPF_ALU | libc::BPF_AND | libc::BPF_K;
             filter.push(load(offset_of!(libc::seccomp_data, args) + 8 * argument));
-            filter.extend([instruction(and, 0, 0, mask.cast_unsigned()), comparison]);
+            filter.extend([bpf_instruction(and, 0, 0, mask.cast_unsigned()), comparison]);
         }
         filter.push(answer(libc::SECCOMP_RET_USER_NOTIF));
     }
@@ -190,12 +195,12 @@ fn compile(rules: &[Rule]) -> Vec<libc::sock_filter> {
     filter
 }
 
-fn instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
+fn bpf_instruction(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
     libc::sock_filter { code: u16::try_from(code).expect("BPF's codes have 16 bits"), jt, jf, k }
 }
 
 #[allow(unsafe_code, reason = "no safe wrapper exists for seccomp(2)")]
-fn install(filter: &mut [libc::sock_filter], flags: libc::c_ulong) -> io::Result<OwnedFd> {
+fn install_filter(filter: &mut [libc::sock_filter], flags: libc::c_ulong) -> io::Result<OwnedFd> {
     let program = libc::sock_fprog {
         len: u16::try_from(filter.len()).expect("a short filter"),
         filter: filter.as_mut_ptr(),

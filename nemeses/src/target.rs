@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::word::{Tagged, also_words, word_or_table};
+use crate::shorthand::{ExternallyTagged, allow_bare_names, deserialize_name_or_table};
 
 /// The properties of a node that are needed to inject faults into it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Target {
+pub struct TargetNode {
     /// Name of the node, for example `n3`.
     pub id: String,
     /// The node's IP address, which is the source address of all its traffic.
@@ -45,7 +45,7 @@ pub struct Router {
 /// omitted `order` is generated from the plan's seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, remote = "Self")]
-#[schemars(transform = also_words)]
+#[schemars(transform = allow_bare_names)]
 pub enum TargetChoice {
     /// The node with this name.
     Node(String),
@@ -86,9 +86,9 @@ pub enum TargetChoice {
         order: Vec<String>,
     },
     /// The largest minority of the members, all at once: two of five, one of four.
-    Minority(Several),
+    Minority(GroupChoice),
     /// The smallest majority of the members, all at once: three of five, three of four.
-    Majority(Several),
+    Majority(GroupChoice),
 }
 
 /// Selects several target nodes at once: the first eligible nodes in `order`, followed by nodes
@@ -96,7 +96,7 @@ pub enum TargetChoice {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
-pub struct Several {
+pub struct GroupChoice {
     /// All nodes, in the order in which they are selected.
     #[serde(default)]
     pub order: Vec<String>,
@@ -114,21 +114,23 @@ impl Serialize for TargetChoice {
 
 impl<'de> Deserialize<'de> for TargetChoice {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TargetChoice, D::Error> {
-        word_or_table(deserializer)
+        deserialize_name_or_table(deserializer)
     }
 }
 
-impl Tagged for TargetChoice {
-    fn tagged<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TargetChoice, D::Error> {
+impl ExternallyTagged for TargetChoice {
+    fn deserialize_tagged<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<TargetChoice, D::Error> {
         TargetChoice::deserialize(deserializer)
     }
 }
 
 /// The node roles that the harness observed, from which target choices are resolved. See
-/// [`crate::Fault::asks`].
+/// [`crate::Fault::role_query`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Roles {
+pub struct ObservedRoles {
     /// The node that reports itself as the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
@@ -147,13 +149,14 @@ pub struct Roles {
     /// In a replay, the fault's targets in the original run. They are targeted again regardless of
     /// their current roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub struck: Option<Struck>,
+    pub struck: Option<RecordedTargets>,
 }
 
 /// The targets that a fault actually had.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Struck {
+#[schemars(rename = "Struck")]
+pub struct RecordedTargets {
     /// The nodes that were chosen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
@@ -181,4 +184,4 @@ pub struct KeyRoles {
 /// The reason why a fault was not injected. A skip is counted and reported, but is not an error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Skipped(pub String);
+pub struct SkipReason(pub String);

@@ -15,25 +15,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::change::{Change, differing};
-use crate::balancer::BalancerTrouble;
-use crate::clock::Skew;
+pub use self::change::{StateTransition, changed_entries};
+use crate::balancer::BalancerFaultState;
+use crate::clock::ClockSkew;
 pub use crate::compose::Compose;
-use crate::disk::Trouble;
-use crate::limits::Limits;
-use crate::link::{CLIENTS, Pair, Quality};
-use crate::partition::Cuts;
+use crate::disk::DiskFaultState;
+use crate::limits::ResourceLimits;
+use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
+use crate::partition::NodeCuts;
 
 /// The fault conditions that should be in effect in the cluster. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct State {
+pub struct DesiredState {
     /// Directed pairs of nodes that should not reach each other.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub cuts: Cuts,
+    pub cuts: NodeCuts,
     /// Links that should be degraded other than by a partition; unlisted links are healthy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub links: BTreeMap<Pair, Quality>,
+    pub links: BTreeMap<DirectedLink, LinkQuality>,
     /// Nodes whose processes should be stopped.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub paused: BTreeSet<String>,
@@ -42,16 +42,16 @@ pub struct State {
     pub down: BTreeSet<String>,
     /// Wall-clock skew of each affected node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub clocks: BTreeMap<String, Skew>,
+    pub clocks: BTreeMap<String, ClockSkew>,
     /// Resource limits by node; unlisted nodes are unlimited.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub limits: BTreeMap<String, Limits>,
+    pub limits: BTreeMap<String, ResourceLimits>,
     /// Disk faults by node; unlisted nodes have healthy disks.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub disks: BTreeMap<String, Trouble>,
+    pub disks: BTreeMap<String, DiskFaultState>,
     /// Faults of the load balancer in front of the nodes.
-    #[serde(skip_serializing_if = "is_well")]
-    pub balancer: BalancerTrouble,
+    #[serde(skip_serializing_if = "is_balancer_healthy")]
+    pub balancer: BalancerFaultState,
     /// Nodes whose TLS certificates should have expired.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub expired: BTreeSet<String>,
@@ -71,12 +71,12 @@ pub struct State {
     pub led_by: Option<String>,
 }
 
-fn is_well(balancer: &BalancerTrouble) -> bool {
-    *balancer == BalancerTrouble::default()
+fn is_balancer_healthy(balancer: &BalancerFaultState) -> bool {
+    *balancer == BalancerFaultState::default()
 }
 
-impl Compose for State {
-    fn and(&mut self, other: &State) {
+impl Compose for DesiredState {
+    fn and(&mut self, other: &DesiredState) {
         self.cuts.and(&other.cuts);
         self.links.and(&other.links);
         self.paused.and(&other.paused);
@@ -94,13 +94,13 @@ impl Compose for State {
     }
 }
 
-impl State {
+impl DesiredState {
     /// Returns the desired quality of each unhealthy link, including partition cuts.
     #[must_use]
-    pub fn network(&self) -> BTreeMap<Pair, Quality> {
+    pub fn link_qualities(&self) -> BTreeMap<DirectedLink, LinkQuality> {
         let mut links = self.links.clone();
         for (from, to) in &self.cuts {
-            links.entry(Pair::new(from, to)).or_default().cut = true;
+            links.entry(DirectedLink::new(from, to)).or_default().cut = true;
         }
         links
     }
@@ -108,27 +108,28 @@ impl State {
     /// Returns whether at least one of `nodes` has uncut links to and from the clients.
     #[must_use]
     pub fn is_reached_by_clients(&self, nodes: &[String]) -> bool {
-        let is_cut = |pair: Pair| self.links.get(&pair).is_some_and(|quality| quality.cut);
-        let is_cut_off =
-            |node: &String| is_cut(Pair::new(CLIENTS, node)) || is_cut(Pair::new(node, CLIENTS));
+        let is_cut = |pair: DirectedLink| self.links.get(&pair).is_some_and(|quality| quality.cut);
+        let is_cut_off = |node: &String| {
+            is_cut(DirectedLink::new(CLIENTS, node)) || is_cut(DirectedLink::new(node, CLIENTS))
+        };
         !nodes.iter().all(is_cut_off)
     }
 }
 
 /// The active faults by ID, each with its desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct World {
-    active: BTreeMap<u64, State>,
+pub struct ActiveFaults {
+    active: BTreeMap<u64, DesiredState>,
 }
 
-impl World {
+impl ActiveFaults {
     /// Registers the desired state of fault `id`, replacing any previous one.
-    pub fn inject(&mut self, id: u64, state: State) {
+    pub fn inject(&mut self, id: u64, state: DesiredState) {
         self.active.insert(id, state);
     }
 
     /// Removes fault `id` and returns its desired state; `None` if it is not active.
-    pub fn heal(&mut self, id: u64) -> Option<State> {
+    pub fn heal(&mut self, id: u64) -> Option<DesiredState> {
         self.active.remove(&id)
     }
 
@@ -144,8 +145,8 @@ impl World {
 
     /// Returns the composition of the desired states of all active faults.
     #[must_use]
-    pub fn desired(&self) -> State {
-        let mut desired = State::default();
+    pub fn desired(&self) -> DesiredState {
+        let mut desired = DesiredState::default();
         for state in self.active.values() {
             desired.and(state);
         }
@@ -153,41 +154,49 @@ impl World {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ActiveFaults as World, DesiredState as State, StateTransition as Change,
+    changed_entries as differing,
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn cut(from: &str, to: &str) -> State {
-        State { cuts: Cuts::from([(from.into(), to.into())]), ..State::default() }
+    fn cut(from: &str, to: &str) -> DesiredState {
+        DesiredState { cuts: NodeCuts::from([(from.into(), to.into())]), ..DesiredState::default() }
     }
 
-    fn down(node: &str) -> State {
-        State { down: BTreeSet::from([node.into()]), ..State::default() }
+    fn down(node: &str) -> DesiredState {
+        DesiredState { down: BTreeSet::from([node.into()]), ..DesiredState::default() }
     }
 
-    fn paused(node: &str) -> State {
-        State { paused: BTreeSet::from([node.into()]), ..State::default() }
-    }
-
-    #[test]
-    fn a_cut_that_two_faults_ask_for_outlives_the_heal_of_one() {
-        let mut world = World::default();
-        world.inject(1, cut("n1", "n2"));
-        world.inject(2, cut("n1", "n2"));
-        world.inject(3, cut("n3", "n1"));
-        assert_eq!(world.desired().cuts.len(), 2);
-        assert!(world.heal(1).is_some());
-        assert_eq!(world.desired().cuts.len(), 2);
-        assert!(world.heal(2).is_some());
-        assert_eq!(world.desired(), cut("n3", "n1"));
-        assert!(world.heal(2).is_none());
+    fn paused(node: &str) -> DesiredState {
+        DesiredState { paused: BTreeSet::from([node.into()]), ..DesiredState::default() }
     }
 
     #[test]
-    fn a_node_starts_again_with_another_certificate_and_is_as_paused_as_before() {
-        let expired = State { expired: BTreeSet::from(["n1".into()]), ..State::default() };
+    fn a_cut_shared_by_two_faults_remains_after_one_is_healed() {
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, cut("n1", "n2"));
+        faults.inject(2, cut("n1", "n2"));
+        faults.inject(3, cut("n3", "n1"));
+        assert_eq!(faults.desired().cuts.len(), 2);
+        assert!(faults.heal(1).is_some());
+        assert_eq!(faults.desired().cuts.len(), 2);
+        assert!(faults.heal(2).is_some());
+        assert_eq!(faults.desired(), cut("n3", "n1"));
+        assert!(faults.heal(2).is_none());
+    }
+
+    #[test]
+    fn a_certificate_change_restarts_the_node_and_keeps_its_pause() {
+        let expired =
+            DesiredState { expired: BTreeSet::from(["n1".into()]), ..DesiredState::default() };
         let only = BTreeSet::from(["n1".to_owned()]);
-        let change = expired.change_from(&State::default());
+        let change = expired.change_from(&DesiredState::default());
         assert_eq!(change.certificates, BTreeMap::from([("n1".to_owned(), true)]));
         assert_eq!((&change.kill, &change.restart), (&only, &only));
         assert!(change.pause.is_empty());
@@ -196,7 +205,7 @@ mod tests {
         let healed = after.change_from(&before);
         assert_eq!((&healed.kill, &healed.restart, &healed.pause), (&only, &only, &only));
         // A node that is down picks up the certificate at its next start.
-        (before, after) = (before, State::default());
+        (before, after) = (before, DesiredState::default());
         before.and(&down("n1"));
         after.and(&down("n1"));
         let change = after.change_from(&before);
@@ -206,99 +215,111 @@ mod tests {
 
     #[test]
     fn healing_everything_is_the_default_state() {
-        let mut world = World::default();
-        world.inject(1, cut("n1", "n2"));
-        world.inject(2, down("n3"));
-        world.heal_all();
-        assert_eq!((world.desired(), world.active().count()), (State::default(), 0));
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, cut("n1", "n2"));
+        faults.inject(2, down("n3"));
+        faults.heal_all();
+        assert_eq!((faults.desired(), faults.active().count()), (DesiredState::default(), 0));
     }
 
     #[test]
     fn a_node_that_comes_back_under_a_pause_is_paused_again() {
-        let mut world = World::default();
-        world.inject(1, paused("n1"));
-        let before = world.desired();
-        world.inject(2, down("n1"));
-        let killed = world.desired();
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, paused("n1"));
+        let before = faults.desired();
+        faults.inject(2, down("n1"));
+        let killed = faults.desired();
         assert_eq!(
             killed.change_from(&before),
-            Change { kill: BTreeSet::from(["n1".into()]), ..Change::default() }
+            StateTransition { kill: BTreeSet::from(["n1".into()]), ..StateTransition::default() }
         );
-        world.heal(2);
-        let back = world.desired();
-        let expected = Change {
+        faults.heal(2);
+        let back = faults.desired();
+        let expected = StateTransition {
             restart: BTreeSet::from(["n1".into()]),
             pause: BTreeSet::from(["n1".into()]),
-            ..Change::default()
+            ..StateTransition::default()
         };
         assert_eq!(back.change_from(&killed), expected);
-        world.heal(1);
+        faults.heal(1);
         assert_eq!(
-            world.desired().change_from(&back),
-            Change { resume: BTreeSet::from(["n1".into()]), ..Change::default() }
+            faults.desired().change_from(&back),
+            StateTransition { resume: BTreeSet::from(["n1".into()]), ..StateTransition::default() }
         );
     }
 
     #[test]
-    fn who_was_removed_is_added_again_and_who_led_is_left_alone() {
-        let removed = State { removed: BTreeSet::from(["n2".into()]), ..State::default() };
-        let led = State { led_by: Some("n3".into()), ..State::default() };
-        let mut world = World::default();
-        world.inject(1, removed);
-        let before = world.desired();
-        assert_eq!(before.change_from(&State::default()).remove, BTreeSet::from(["n2".into()]));
-        world.inject(2, led);
-        let change = world.desired().change_from(&before);
+    fn healing_readds_a_removed_node_but_does_not_undo_a_transfer() {
+        let removed =
+            DesiredState { removed: BTreeSet::from(["n2".into()]), ..DesiredState::default() };
+        let led = DesiredState { led_by: Some("n3".into()), ..DesiredState::default() };
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, removed);
+        let before = faults.desired();
+        assert_eq!(
+            before.change_from(&DesiredState::default()).remove,
+            BTreeSet::from(["n2".into()])
+        );
+        faults.inject(2, led);
+        let change = faults.desired().change_from(&before);
         assert_eq!((change.transfer.as_deref(), change.remove.len()), (Some("n3"), 0));
-        let before = world.desired();
-        world.heal(2);
-        assert_eq!(world.desired().change_from(&before), Change::default());
-        world.heal(1);
-        let change = world.desired().change_from(&before);
+        let before = faults.desired();
+        faults.heal(2);
+        assert_eq!(faults.desired().change_from(&before), StateTransition::default());
+        faults.heal(1);
+        let change = faults.desired().change_from(&before);
         assert_eq!((change.add, change.transfer), (BTreeSet::from(["n2".into()]), None));
     }
 
     #[test]
-    fn a_spare_node_that_joined_leaves_when_nobody_asks_for_it_any_more() {
-        let joined =
-            |spare: &str| State { joined: BTreeSet::from([spare.into()]), ..State::default() };
-        let mut world = World::default();
-        world.inject(1, joined("n4"));
-        let before = world.desired();
-        assert_eq!(before.change_from(&State::default()).join, BTreeSet::from(["n4".into()]));
-        world.inject(2, joined("n5"));
-        world.heal(1);
-        let change = world.desired().change_from(&before);
-        let expected = Change {
+    fn a_spare_node_leaves_when_the_fault_that_added_it_is_healed() {
+        let joined = |spare: &str| DesiredState {
+            joined: BTreeSet::from([spare.into()]),
+            ..DesiredState::default()
+        };
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, joined("n4"));
+        let before = faults.desired();
+        assert_eq!(
+            before.change_from(&DesiredState::default()).join,
+            BTreeSet::from(["n4".into()])
+        );
+        faults.inject(2, joined("n5"));
+        faults.heal(1);
+        let change = faults.desired().change_from(&before);
+        let expected = StateTransition {
             join: BTreeSet::from(["n5".into()]),
             leave: BTreeSet::from(["n4".into()]),
-            ..Change::default()
+            ..StateTransition::default()
         };
         assert_eq!(change, expected);
     }
 
     #[test]
     fn a_link_that_is_cut_and_slow_is_both_and_its_heal_leaves_the_cut() {
-        let (pair, slow) = (Pair::new("n1", "n2"), Quality { delay_us: 5, ..Quality::default() });
-        let delayed =
-            State { links: BTreeMap::from([(pair.clone(), slow.clone())]), ..State::default() };
-        let mut world = World::default();
-        world.inject(1, delayed.clone());
-        let alone = world.desired();
-        let change = alone.change_from(&State::default());
+        let (pair, slow) =
+            (DirectedLink::new("n1", "n2"), LinkQuality { delay_us: 5, ..LinkQuality::default() });
+        let delayed = DesiredState {
+            links: BTreeMap::from([(pair.clone(), slow.clone())]),
+            ..DesiredState::default()
+        };
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, delayed.clone());
+        let alone = faults.desired();
+        let change = alone.change_from(&DesiredState::default());
         assert_eq!(change.network, Some(delayed.links.clone()));
         assert_eq!((change.turned[&pair].now.clone(), change.cuts), (slow.clone(), None));
-        world.inject(2, cut("n1", "n2"));
-        let both = world.desired();
+        faults.inject(2, cut("n1", "n2"));
+        let both = faults.desired();
         let change = both.change_from(&alone);
         assert_eq!(
             change.network,
-            Some(BTreeMap::from([(pair.clone(), slow.with(&Quality::cut()))]))
+            Some(BTreeMap::from([(pair.clone(), slow.with(&LinkQuality::cut()))]))
         );
         assert!(change.turned.is_empty(), "the cut is proved by itself");
-        world.heal(1);
-        let change = world.desired().change_from(&both);
-        assert_eq!(change.network, Some(BTreeMap::from([(pair.clone(), Quality::cut())])));
+        faults.heal(1);
+        let change = faults.desired().change_from(&both);
+        assert_eq!(change.network, Some(BTreeMap::from([(pair.clone(), LinkQuality::cut())])));
         assert!(
             change.turned[&pair].now.cut && change.turned[&pair].before.cut,
             "what a cut hides is not looked for"
@@ -306,90 +327,114 @@ mod tests {
     }
 
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
-    struct Slow(u32);
+    struct TestSlowdown(u32);
 
-    impl Compose for Slow {
-        fn and(&mut self, other: &Slow) {
+    impl Compose for TestSlowdown {
+        fn and(&mut self, other: &TestSlowdown) {
             self.0 = self.0.max(other.0);
         }
     }
 
     #[test]
-    fn a_map_asks_of_each_node_what_any_fault_asks_of_it() {
-        let mut all = BTreeMap::from([("n1", Slow(3)), ("n2", Slow(1))]);
-        all.and(&BTreeMap::from([("n2", Slow(5)), ("n3", Slow(2))]));
-        assert_eq!(all, BTreeMap::from([("n1", Slow(3)), ("n2", Slow(5)), ("n3", Slow(2))]));
-    }
-
-    #[test]
-    fn only_who_is_treated_otherwise_changes_and_who_is_named_no_more_is_healthy() {
-        let before = BTreeMap::from([("n1", Slow(3)), ("n2", Slow(1)), ("n4", Slow(0))]);
-        let now = BTreeMap::from([("n1", Slow(3)), ("n3", Slow(2)), ("n5", Slow(0))]);
-        assert_eq!(differing(&now, &before), BTreeMap::from([("n2", Slow(0)), ("n3", Slow(2))]));
-        assert_eq!(differing(&now, &now), BTreeMap::new());
-    }
-
-    fn off_by(node: &str, offset_ms: i64) -> State {
-        let skew = Skew { offset_ms, ..Skew::default() };
-        State { clocks: BTreeMap::from([(node.into(), skew)]), ..State::default() }
-    }
-
-    #[test]
-    fn clocks_are_off_by_the_sum_and_right_when_all_is_healed() {
-        let mut world = World::default();
-        let set = |now: &World, before: &State| now.desired().change_from(before).clocks;
-        world.inject(1, off_by("n1", 300));
-        let before = world.desired();
-        world.inject(2, off_by("n1", 40));
-        world.inject(3, off_by("n2", 5));
-        let expected =
-            [off_by("n1", 340).clocks, off_by("n2", 5).clocks].into_iter().flatten().collect();
-        assert_eq!(set(&world, &before), expected);
-        let before = world.desired();
-        world.heal(1);
-        assert_eq!(set(&world, &before), off_by("n1", 40).clocks);
-        let before = world.desired();
-        world.heal_all();
+    fn maps_compose_per_node() {
+        let mut all = BTreeMap::from([("n1", TestSlowdown(3)), ("n2", TestSlowdown(1))]);
+        all.and(&BTreeMap::from([("n2", TestSlowdown(5)), ("n3", TestSlowdown(2))]));
         assert_eq!(
-            set(&world, &before),
-            BTreeMap::from([("n1".into(), Skew::default()), ("n2".into(), Skew::default())])
+            all,
+            BTreeMap::from([
+                ("n1", TestSlowdown(3)),
+                ("n2", TestSlowdown(5)),
+                ("n3", TestSlowdown(2))
+            ])
         );
     }
 
     #[test]
-    fn a_balancer_is_flushed_as_often_as_asked_and_gets_its_ports_back_with_the_last_heal() {
-        let asks = |flushes, no_ports| State {
-            balancer: BalancerTrouble { flushes, no_ports },
-            ..State::default()
+    fn the_diff_lists_changed_entries_and_resets_removed_ones() {
+        let before = BTreeMap::from([
+            ("n1", TestSlowdown(3)),
+            ("n2", TestSlowdown(1)),
+            ("n4", TestSlowdown(0)),
+        ]);
+        let now = BTreeMap::from([
+            ("n1", TestSlowdown(3)),
+            ("n3", TestSlowdown(2)),
+            ("n5", TestSlowdown(0)),
+        ]);
+        assert_eq!(
+            changed_entries(&now, &before),
+            BTreeMap::from([("n2", TestSlowdown(0)), ("n3", TestSlowdown(2))])
+        );
+        assert_eq!(changed_entries(&now, &now), BTreeMap::new());
+    }
+
+    fn clock_offset(node: &str, offset_ms: i64) -> DesiredState {
+        let skew = ClockSkew { offset_ms, ..ClockSkew::default() };
+        DesiredState { clocks: BTreeMap::from([(node.into(), skew)]), ..DesiredState::default() }
+    }
+
+    #[test]
+    fn clock_offsets_add_up_and_reset_when_all_faults_are_healed() {
+        let mut faults = ActiveFaults::default();
+        let set =
+            |now: &ActiveFaults, before: &DesiredState| now.desired().change_from(before).clocks;
+        faults.inject(1, clock_offset("n1", 300));
+        let before = faults.desired();
+        faults.inject(2, clock_offset("n1", 40));
+        faults.inject(3, clock_offset("n2", 5));
+        let expected = [clock_offset("n1", 340).clocks, clock_offset("n2", 5).clocks]
+            .into_iter()
+            .flatten()
+            .collect();
+        assert_eq!(set(&faults, &before), expected);
+        let before = faults.desired();
+        faults.heal(1);
+        assert_eq!(set(&faults, &before), clock_offset("n1", 40).clocks);
+        let before = faults.desired();
+        faults.heal_all();
+        assert_eq!(
+            set(&faults, &before),
+            BTreeMap::from([
+                ("n1".into(), ClockSkew::default()),
+                ("n2".into(), ClockSkew::default())
+            ])
+        );
+    }
+
+    #[test]
+    fn balancer_flushes_add_up_and_ports_return_with_the_last_heal() {
+        let balancer_state = |flushes, no_ports| DesiredState {
+            balancer: BalancerFaultState { flushes, no_ports },
+            ..DesiredState::default()
         };
-        let mut world = World::default();
-        world.inject(1, asks(1, false));
-        world.inject(2, asks(0, true));
-        let before = world.desired();
-        world.inject(3, asks(1, true));
-        let now = world.desired();
+        let mut faults = ActiveFaults::default();
+        faults.inject(1, balancer_state(1, false));
+        faults.inject(2, balancer_state(0, true));
+        let before = faults.desired();
+        faults.inject(3, balancer_state(1, true));
+        let now = faults.desired();
         assert_eq!(
             now.change_from(&before).balancer,
-            Some((asks(1, true).balancer, asks(2, true).balancer))
+            Some((balancer_state(1, true).balancer, balancer_state(2, true).balancer))
         );
-        world.heal(2);
+        faults.heal(2);
         assert_eq!(
-            world.desired().change_from(&now).balancer,
+            faults.desired().change_from(&now).balancer,
             None,
             "another fault uses them up still"
         );
-        world.heal_all();
+        faults.heal_all();
         assert_eq!(
-            world.desired().change_from(&now).balancer,
-            Some((asks(2, true).balancer, asks(0, false).balancer))
+            faults.desired().change_from(&now).balancer,
+            Some((balancer_state(2, true).balancer, balancer_state(0, false).balancer))
         );
     }
 
     #[test]
-    fn is_stored_without_what_is_empty() {
+    fn serialises_without_empty_fields() {
         let text = serde_json::to_string(&cut("n1", "n2")).unwrap();
         assert_eq!(text, r#"{"cuts":[["n1","n2"]]}"#);
-        assert_eq!(serde_json::from_str::<State>(&text).unwrap(), cut("n1", "n2"));
-        assert!(serde_json::from_str::<State>(r#"{"cut":[]}"#).is_err());
+        assert_eq!(serde_json::from_str::<DesiredState>(&text).unwrap(), cut("n1", "n2"));
+        assert!(serde_json::from_str::<DesiredState>(r#"{"cut":[]}"#).is_err());
     }
 }

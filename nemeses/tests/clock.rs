@@ -21,26 +21,26 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::WaitStatus;
-use reader::{BOUND, Reader, ns_of, true_ns};
-use squall_nemeses::clock::{Page, Past, Skew, Strobe, count_past, spawn};
-use support::requirements::missing;
+use reader::{ClockReaderProcess, TIMEOUT, read_clock_ns, realtime_ns};
+use squall_nemeses::clock::{ClockBypasses, ClockPage, ClockSkew, Strobe, count_bypasses, spawn};
+use support::requirements::report_missing;
 
-const READER: &str = "SQUALL_CLOCK_READER";
+const READER_ENV: &str = "SQUALL_CLOCK_READER";
 const HOUR_NS: i64 = 3_600_000_000_000;
 
 /// Returns a command that runs this test binary as a clock reader.
 fn rust_reader() -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["--ignored", "--exact", "is_a_reader_when_it_is_asked_to_be_one", "--nocapture"])
-        .env(READER, "1");
+        .args(["--ignored", "--exact", "acts_as_a_clock_reader_when_run_as_a_child", "--nocapture"])
+        .env(READER_ENV, "1");
     command
 }
 
 #[test]
 #[ignore = "the entry point of a child process of other tests"]
-fn is_a_reader_when_it_is_asked_to_be_one() {
-    if std::env::var_os(READER).is_none() {
+fn acts_as_a_clock_reader_when_run_as_a_child() {
+    if std::env::var_os(READER_ENV).is_none() {
         return;
     }
     let ns = |clock| {
@@ -50,39 +50,43 @@ fn is_a_reader_when_it_is_asked_to_be_one() {
     for _ in std::io::stdin().lines() {
         let (real, mono) =
             (ns(nix::time::ClockId::CLOCK_REALTIME), ns(nix::time::ClockId::CLOCK_MONOTONIC));
-        println!("\nclock real {real} rustix {} mono {mono} tracer {}", true_ns(), tracer());
+        println!(
+            "\nclock real {real} rustix {} mono {mono} tracer {}",
+            realtime_ns(),
+            tracer_pid()
+        );
     }
 }
 
-fn tracer() -> String {
+fn tracer_pid() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     status.lines().find_map(|line| line.strip_prefix("TracerPid:\t")).unwrap().to_owned()
 }
 
-struct Fixture {
-    folder: tempfile::TempDir,
-    page: Page,
+struct ClockFixture {
+    dir: tempfile::TempDir,
+    page: ClockPage,
 }
 
-fn fixture() -> Fixture {
-    let folder = tempfile::tempdir().unwrap();
-    let page = Page::create(&folder.path().join("page")).unwrap();
-    Fixture { folder, page }
+fn fixture() -> ClockFixture {
+    let dir = tempfile::tempdir().unwrap();
+    let page = ClockPage::create(&dir.path().join("page")).unwrap();
+    ClockFixture { dir, page }
 }
 
-fn jump(hours: i64) -> Skew {
-    Skew { offset_ms: hours * 3_600_000, ..Skew::default() }
+fn jump_hours(hours: i64) -> ClockSkew {
+    ClockSkew { offset_ms: hours * 3_600_000, ..ClockSkew::default() }
 }
 
-fn skews() -> Vec<Skew> {
-    let none = Skew::default;
+fn sample_skews() -> Vec<ClockSkew> {
+    let none = ClockSkew::default;
     vec![
-        jump(2),
-        jump(-1),
-        Skew { frozen: true, ..none() },
-        Skew { drift_ppm: 50_000, ..none() },
-        Skew { drift_ppm: -400_000, ..jump(3) },
-        Skew { frozen: true, ..jump(-5) },
+        jump_hours(2),
+        jump_hours(-1),
+        ClockSkew { frozen: true, ..none() },
+        ClockSkew { drift_ppm: 50_000, ..none() },
+        ClockSkew { drift_ppm: -400_000, ..jump_hours(3) },
+        ClockSkew { frozen: true, ..jump_hours(-5) },
         none(),
     ]
 }
@@ -91,15 +95,15 @@ fn skews() -> Vec<Skew> {
 /// `CLOCK_MONOTONIC` must match the host's throughout.
 fn check_program(command: Command, clocks: &[&str]) {
     let mut fixture = fixture();
-    let mut reader = Reader::start(command, &fixture.page);
-    for skew in [Skew::default()].into_iter().chain(skews()) {
+    let mut reader = ClockReaderProcess::start(command, &fixture.page);
+    for skew in [ClockSkew::default()].into_iter().chain(sample_skews()) {
         fixture.page.set(&skew).unwrap();
         for _ in 0..20 {
-            let before = ns_of(rustix::time::ClockId::Monotonic);
-            let readings = reader.check(&fixture.page, clocks);
+            let before = read_clock_ns(rustix::time::ClockId::Monotonic);
+            let readings = reader.check_clocks(&fixture.page, clocks);
             if let Some(mono) = readings.get("mono") {
                 assert!(
-                    (before..=ns_of(rustix::time::ClockId::Monotonic)).contains(mono),
+                    (before..=read_clock_ns(rustix::time::ClockId::Monotonic)).contains(mono),
                     "MONOTONIC was moved"
                 );
             }
@@ -108,122 +112,123 @@ fn check_program(command: Command, clocks: &[&str]) {
 }
 
 #[test]
-fn moves_the_clock_of_a_rust_program_and_puts_it_right() {
+fn skews_and_restores_the_clock_of_a_rust_program() {
     check_program(rust_reader(), &["real", "rustix"]);
 }
 
 #[test]
 #[ignore = "needs a C compiler"]
-fn moves_every_clock_of_a_c_program_that_shows_the_time_of_day() {
-    let test = "moves_every_clock_of_a_c_program_that_shows_the_time_of_day";
+fn skews_every_wall_clock_of_a_c_program() {
+    let test = "skews_every_wall_clock_of_a_c_program";
     for extra in [&[][..], &["-static"]] {
         let fixture = fixture();
-        match compile_c(fixture.folder.path(), extra) {
+        match compile_c(fixture.dir.path(), extra) {
             Ok(program) => check_program(Command::new(program), &["real", "day", "time", "coarse"]),
-            Err(why) => missing(test, &why),
+            Err(why) => report_missing(test, &why),
         }
     }
 }
 
 #[test]
 #[ignore = "needs a C compiler"]
-fn tai_goes_with_the_wall_clock_and_raw_system_calls_do_not() {
-    let test = "tai_goes_with_the_wall_clock_and_raw_system_calls_do_not";
+fn tai_follows_the_wall_clock_and_raw_system_calls_do_not() {
+    let test = "tai_follows_the_wall_clock_and_raw_system_calls_do_not";
     let mut fixture = fixture();
-    let program = match compile_c(fixture.folder.path(), &[]) {
+    let program = match compile_c(fixture.dir.path(), &[]) {
         Ok(program) => program,
-        Err(why) => return missing(test, &why),
+        Err(why) => return report_missing(test, &why),
     };
-    let mut reader = Reader::start(Command::new(program), &fixture.page);
+    let mut reader = ClockReaderProcess::start(Command::new(program), &fixture.page);
     let tai_offset =
         |readings: &BTreeMap<String, i64>| (readings["tai"] - readings["real"]) / 1_000_000_000;
-    let healthy = tai_offset(&reader.ask());
-    fixture.page.set(&jump(2)).unwrap();
-    let readings = reader.ask();
+    let healthy = tai_offset(&reader.read_clocks());
+    fixture.page.set(&jump_hours(2)).unwrap();
+    let readings = reader.read_clocks();
     assert_eq!(tai_offset(&readings), healthy);
     let bypassed = readings["real"] - readings["raw"];
     assert!((bypassed - 2 * HOUR_NS).abs() < 1_000_000_000, "the system call shows the truth");
     assert_eq!(readings["error"], -1, "a clock that does not exist is an error still");
 }
 
-fn compile_c(folder: &Path, extra: &[&str]) -> Result<PathBuf, String> {
-    let program = folder.join("reader");
+fn compile_c(dir: &Path, extra: &[&str]) -> Result<PathBuf, String> {
+    let program = dir.join("reader");
     let built = Command::new("cc")
         .args(["-O1", "-o"])
         .arg(&program)
         .args(extra)
-        .arg(source("reader.c"))
+        .arg(reader_source_path("reader.c"))
         .output()
         .map_err(|error| format!("no gcc: {error}"))?;
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     Ok(program)
 }
 
-fn source(name: &str) -> PathBuf {
+fn reader_source_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/readers").join(name)
 }
 
 #[test]
 #[ignore = "needs Go"]
-fn moves_the_clock_of_a_static_go_program() {
+fn skews_the_clock_of_a_static_go_program() {
     let fixture = fixture();
-    let program = fixture.folder.path().join("reader");
+    let program = fixture.dir.path().join("reader");
     let mut go = Command::new("go");
-    go.args(["build", "-o"]).arg(&program).arg(source("reader.go"));
+    go.args(["build", "-o"]).arg(&program).arg(reader_source_path("reader.go"));
     go.env("CGO_ENABLED", "0")
-        .env("GOCACHE", fixture.folder.path().join("cache"))
+        .env("GOCACHE", fixture.dir.path().join("cache"))
         .env("GOFLAGS", "-mod=mod");
     match go.output() {
         Ok(built) => {
             assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
             check_program(Command::new(program), &["real"]);
         }
-        Err(error) => {
-            missing("moves_the_clock_of_a_static_go_program", &format!("no golang-go: {error}"))
-        }
+        Err(error) => report_missing(
+            "skews_the_clock_of_a_static_go_program",
+            &format!("no golang-go: {error}"),
+        ),
     }
 }
 
 /// Returns a command for the Python binary itself, as `python3` in `PATH` may be a wrapper script.
 fn python() -> Command {
-    let asked = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
-    let path = asked.expect("the tests need `python3` in PATH").stdout;
+    let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output();
+    let path = output.expect("the tests need `python3` in PATH").stdout;
     Command::new(String::from_utf8(path).unwrap().trim_end())
 }
 
 #[test]
-fn moves_the_clock_of_a_python_program() {
+fn skews_the_clock_of_a_python_program() {
     let mut python = python();
-    python.arg(source("reader.py"));
+    python.arg(reader_source_path("reader.py"));
     check_program(python, &["real"]);
 }
 
 #[test]
-fn a_strobing_clock_is_right_and_wrong_by_turns() {
+fn a_strobing_clock_alternates_between_true_and_skewed_time() {
     let mut fixture = fixture();
-    let mut reader = Reader::start(rust_reader(), &fixture.page);
+    let mut reader = ClockReaderProcess::start(rust_reader(), &fixture.page);
     let strobe = Strobe { offset_ms: 60_000, period_ms: 5 };
-    fixture.page.set(&Skew { strobe: Some(strobe), ..Skew::default() }).unwrap();
+    fixture.page.set(&ClockSkew { strobe: Some(strobe), ..ClockSkew::default() }).unwrap();
     let mut n_by_offset = BTreeMap::new();
-    let deadline = Instant::now() + BOUND;
+    let deadline = Instant::now() + TIMEOUT;
     while n_by_offset.len() < 2 || n_by_offset.values().any(|n| *n < 20) {
         assert!(Instant::now() < deadline, "{n_by_offset:?}");
-        let (before, shown, after) = (true_ns(), reader.ask()["real"], true_ns());
+        let (before, reading, after) = (realtime_ns(), reader.read_clocks()["real"], realtime_ns());
         let off_s = [0, 60]
             .into_iter()
-            .find(|off_s| (before..=after).contains(&(shown - off_s * 1_000_000_000)));
+            .find(|off_s| (before..=after).contains(&(reading - off_s * 1_000_000_000)));
         *n_by_offset
-            .entry(off_s.unwrap_or_else(|| panic!("{shown} is neither right nor 60 s off")))
+            .entry(off_s.unwrap_or_else(|| panic!("{reading} is neither right nor 60 s off")))
             .or_insert(0) += 1;
     }
 }
 
 #[test]
-fn no_reader_sees_half_of_a_change() {
+fn no_reader_sees_a_torn_skew_update() {
     let mut fixture = fixture();
-    let mut reader = Reader::start(rust_reader(), &fixture.page);
+    let mut reader = ClockReaderProcess::start(rust_reader(), &fixture.page);
     let writer = std::thread::spawn({
-        let skews = [jump(1000), Skew { drift_ppm: 1, ..jump(-1000) }];
+        let skews = [jump_hours(1000), ClockSkew { drift_ppm: 1, ..jump_hours(-1000) }];
         move || {
             for skew in skews.iter().cycle().take(200_000) {
                 fixture.page.set(skew).unwrap();
@@ -232,14 +237,14 @@ fn no_reader_sees_half_of_a_change() {
     });
     let mut n = 0;
     while !writer.is_finished() || n < 1_000 {
-        let (before, shown, after) = (true_ns(), reader.ask()["real"], true_ns());
+        let (before, reading, after) = (realtime_ns(), reader.read_clocks()["real"], realtime_ns());
         let possible = [0, 1000, -1000].map(|hours| hours * HOUR_NS);
         // A drift of 1 ppm adds less than a millisecond.
         assert!(
             possible
                 .iter()
-                .any(|off| (before - 1_000_000..=after + 1_000_000).contains(&(shown - off))),
-            "{shown} at {before}"
+                .any(|off| (before - 1_000_000..=after + 1_000_000).contains(&(reading - off))),
+            "{reading} at {before}"
         );
         n += 1;
     }
@@ -249,55 +254,58 @@ fn no_reader_sees_half_of_a_change() {
 #[test]
 fn a_forked_child_has_the_clock_of_its_parent_and_the_host_its_own() {
     let mut fixture = fixture();
-    fixture.page.set(&jump(30 * 24)).unwrap();
+    fixture.page.set(&jump_hours(30 * 24)).unwrap();
     let mut python = python();
     python.args([
         "-c",
         "import os,sys\nif os.fork()==0: exec(open(sys.argv[1]).read())\nelse: os.wait()",
     ]);
-    python.arg(source("reader.py"));
-    let mut reader = Reader::start(python, &fixture.page);
-    reader.check(&fixture.page, &["real"]);
-    let files_own = std::fs::metadata(fixture.page.path()).unwrap().modified().unwrap();
-    let unmoved = files_own.elapsed().unwrap();
-    assert!(unmoved < BOUND, "the host's clock is {unmoved:?} off a stamp of its own");
+    python.arg(reader_source_path("reader.py"));
+    let mut reader = ClockReaderProcess::start(python, &fixture.page);
+    reader.check_clocks(&fixture.page, &["real"]);
+    let modified = std::fs::metadata(fixture.page.path()).unwrap().modified().unwrap();
+    let age = modified.elapsed().unwrap();
+    assert!(age < TIMEOUT, "the host's clock is {age:?} off a stamp of its own");
 }
 
 /// Traces a script or launcher that eventually runs the clock reader. Checks that the reader sees
 /// the skewed time and is no longer traced.
-fn check_followed(mut command: Command, page: &Page) {
+fn check_launcher(mut command: Command, page: &ClockPage) {
     // The programs that the script starts inherit this variable and its standard input.
-    command.env(READER, "1");
-    let mut reader = Reader::start(command, page);
-    reader.say();
+    command.env(READER_ENV, "1");
+    let mut reader = ClockReaderProcess::start(command, page);
+    reader.send_request();
     let root = reader.pid();
-    let before = true_ns();
+    let before = realtime_ns();
     // Closing standard input makes the reader exit.
-    drop(reader.asks.take());
-    reader.follow_until(|status| *status == WaitStatus::Exited(root, 0));
-    let mut said = String::new();
-    std::io::Read::read_to_string(&mut reader.answers, &mut said).unwrap();
-    let line = said
+    drop(reader.stdin.take());
+    reader.trace_until(|status| *status == WaitStatus::Exited(root, 0));
+    let mut output = String::new();
+    std::io::Read::read_to_string(&mut reader.stdout, &mut output).unwrap();
+    let line = output
         .lines()
         .find_map(|line| line.strip_prefix("clock real "))
-        .unwrap_or_else(|| panic!("no reading in {said}"));
-    let words: Vec<&str> = line.split(' ').collect();
-    let shown: i64 = words[0].parse().unwrap();
-    assert!((page.shows(before)..=page.shows(true_ns())).contains(&shown), "{line}");
+        .unwrap_or_else(|| panic!("no reading in {output}"));
+    let fields: Vec<&str> = line.split(' ').collect();
+    let reading: i64 = fields[0].parse().unwrap();
+    assert!(
+        (page.skewed_time_ns(before)..=page.skewed_time_ns(realtime_ns())).contains(&reading),
+        "{line}"
+    );
     assert!(line.ends_with("tracer 0"), "the real program is not traced any more: {line}");
 }
 
 #[test]
 fn follows_scripts_and_launchers_to_the_real_program() {
     let mut fixture = fixture();
-    fixture.page.set(&jump(7)).unwrap();
+    fixture.page.set(&jump_hours(7)).unwrap();
     let reader = rust_reader();
     let line: Vec<&OsStr> =
         std::iter::once(reader.get_program()).chain(reader.get_args()).collect();
     let line = line.join(OsStr::new(" "));
     let line = line.to_str().unwrap();
 
-    let script = fixture.folder.path().join("start.sh");
+    let script = fixture.dir.path().join("start.sh");
     let scripts = [
         format!("#!/bin/sh\nexec {line}\n"),
         format!("#!/bin/sh\ntrue; /bin/true\n{line}\n"),
@@ -309,42 +317,41 @@ fn follows_scripts_and_launchers_to_the_real_program() {
     for text in scripts {
         std::fs::write(&script, &text).unwrap();
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();
-        check_followed(Command::new(&script), &fixture.page);
+        check_launcher(Command::new(&script), &fixture.page);
     }
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", &format!("exec {line}")]);
-    check_followed(shell, &fixture.page);
+    check_launcher(shell, &fixture.page);
 }
 
 #[test]
-fn who_is_followed_can_be_stopped_and_continued() {
+fn a_traced_launcher_can_be_stopped_and_continued() {
     let fixture = fixture();
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", "read line; exit 7"]);
-    let mut reader = Reader::start(shell, &fixture.page);
+    let mut reader = ClockReaderProcess::start(shell, &fixture.page);
     let pid = reader.pid();
     let state = move || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         stat.rsplit_once(')').unwrap().1.trim().chars().next().unwrap()
     };
     // Wait until the shell blocks in `read`.
-    reader.follow_until(|_| state() == 'S');
+    reader.trace_until(|_| state() == 'S');
     kill(pid, Signal::SIGSTOP).unwrap();
-    reader.follow_until(|_| matches!(state(), 'T' | 't'));
-    reader.say();
+    reader.trace_until(|_| matches!(state(), 'T' | 't'));
+    reader.send_request();
     for _ in 0..100 {
-        reader.follow_until(|_| true);
+        reader.trace_until(|_| true);
         assert!(matches!(state(), 'T' | 't'), "it stays stopped while its tracer goes on");
     }
     kill(pid, Signal::SIGCONT).unwrap();
-    reader.follow_until(|status| *status == WaitStatus::Exited(pid, 7));
+    reader.trace_until(|status| *status == WaitStatus::Exited(pid, 7));
 }
 
 #[test]
-fn a_page_that_cannot_be_had_starts_nothing() {
+fn a_missing_clock_page_prevents_the_program_from_starting() {
     let fixture = fixture();
-    let (made, nowhere) =
-        (fixture.folder.path().join("made"), fixture.folder.path().join("nowhere"));
+    let (made, nowhere) = (fixture.dir.path().join("made"), fixture.dir.path().join("nowhere"));
     let mut touch = Command::new("touch");
     touch.arg(&made);
     let error = spawn(&mut touch, &nowhere, Command::spawn).unwrap_err().to_string();
@@ -357,7 +364,7 @@ fn a_page_that_cannot_be_had_starts_nothing() {
 }
 
 /// Runs `program` in a new PID namespace and counts its clock reads that bypass the vDSO.
-fn watch(page: &Path, program: &str, arguments: &[&str]) -> Past {
+fn measure_bypasses(page: &Path, program: &str, arguments: &[&str]) -> ClockBypasses {
     let start = || {
         // `CLONE_NEWPID` affects all later children of the calling thread, so use a separate
         // thread.
@@ -367,60 +374,68 @@ fn watch(page: &Path, program: &str, arguments: &[&str]) -> Past {
         init.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap()
     };
     let mut init = std::thread::scope(|scope| scope.spawn(start).join().unwrap());
-    let deadline = Instant::now() + BOUND;
-    let past = loop {
+    let deadline = Instant::now() + TIMEOUT;
+    let bypasses = loop {
         // Retry, because the program may not have started yet.
-        match count_past(init.id(), page, Duration::from_millis(100)) {
-            Ok(past) if past.n_calls > 100 => break past,
+        match count_bypasses(init.id(), page, Duration::from_millis(100)) {
+            Ok(bypasses) if bypasses.n_calls > 100 => break bypasses,
             other => assert!(Instant::now() < deadline, "{other:?}"),
         }
     };
     // The program must keep running, untraced, after the measurement.
-    let pid = squall_nemeses::process::processes_of(init.id()).unwrap()[0];
+    let pid = squall_nemeses::process::namespace_pids(init.id()).unwrap()[0];
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     init.kill().unwrap();
     init.wait().unwrap();
     assert!(status.contains("TracerPid:\t0"), "{status}");
-    past
+    bypasses
 }
 
 #[test]
 #[ignore = "needs a C compiler"]
-fn tells_who_reads_the_clock_past_the_vdso() {
-    let test = "tells_who_reads_the_clock_past_the_vdso";
-    support::inside(test, || {
+fn reports_programs_that_bypass_the_vdso_to_read_the_clock() {
+    let test = "reports_programs_that_bypass_the_vdso_to_read_the_clock";
+    support::run_isolated(test, || {
         let fixture = fixture();
-        let program = fixture.folder.path().join("past");
+        let program = fixture.dir.path().join("past");
         let code = "#include <sys/syscall.h>\n#include <time.h>\n#include <unistd.h>\n#include <pthread.h>\n\
             static void *past(void *how) { for (;;) { struct timespec t; syscall(SYS_clock_gettime, how ? 1 : 0, &t); } }\n\
             static void *vdso(void *how) { for (;;) { struct timespec t; clock_gettime(CLOCK_REALTIME, &t); getppid(); } }\n\
             int main(int n, char **v) { pthread_t t; pthread_create(&t, 0, v[1][0] == 'v' ? vdso : past, v[1][0] == 'm' ? v : 0); pthread_join(t, 0); }\n";
-        std::fs::write(fixture.folder.path().join("past.c"), code).unwrap();
+        std::fs::write(fixture.dir.path().join("past.c"), code).unwrap();
         let built = Command::new("cc")
             .arg("-o")
             .arg(&program)
-            .arg(fixture.folder.path().join("past.c"))
+            .arg(fixture.dir.path().join("past.c"))
             .arg("-pthread")
             .output();
         match built {
             Ok(built) => {
                 assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr))
             }
-            Err(error) => return missing(test, &format!("no gcc: {error}")),
+            Err(error) => return report_missing(test, &format!("no gcc: {error}")),
         }
         let program = program.to_str().unwrap();
-        let past = watch(fixture.page.path(), program, &["past"]);
-        assert_eq!(past.n_unreached, 1, "it was started without the redirect");
-        assert!(past.n_reads > 50 && past.program.as_deref() == Some("past"), "{past:?}");
-        assert_eq!(watch(fixture.page.path(), program, &["vdso"]).n_reads, 0, "by the vDSO");
+        let bypasses = measure_bypasses(fixture.page.path(), program, &["past"]);
+        assert_eq!(bypasses.n_unreached, 1, "it was started without the redirect");
+        assert!(
+            bypasses.n_reads > 50 && bypasses.program.as_deref() == Some("past"),
+            "{bypasses:?}"
+        );
+        assert_eq!(
+            measure_bypasses(fixture.page.path(), program, &["vdso"]).n_reads,
+            0,
+            "by the vDSO"
+        );
         let mut redirected = Command::new(program);
         redirected.arg("vdso");
-        let reader = Reader::start(redirected, &fixture.page);
+        let reader = ClockReaderProcess::start(redirected, &fixture.page);
         let reached =
-            count_past(std::process::id(), fixture.page.path(), Duration::from_millis(20)).unwrap();
+            count_bypasses(std::process::id(), fixture.page.path(), Duration::from_millis(20))
+                .unwrap();
         assert!(reached.is_none(), "{reached:?} of {}", reader.pid());
         assert_eq!(
-            watch(fixture.page.path(), program, &["monotonic"]).n_reads,
+            measure_bypasses(fixture.page.path(), program, &["monotonic"]).n_reads,
             0,
             "a clock that is not moved"
         );

@@ -15,36 +15,37 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use squall_nemeses::fabric::{Built, build};
-use squall_nemeses::fault::domain::{RackDown, SpineCut};
-use squall_nemeses::link::{CLIENTS, Pair, Quality};
-use squall_nemeses::partition::Cuts;
-use squall_nemeses::probe::Prober;
-use squall_nemeses::topology::{Shape, Topology};
+use squall_nemeses::fabric::{FabricLayout, build};
+use squall_nemeses::fault::domain::{RackDownFault, SpineCutFault};
+use squall_nemeses::link_quality::{CLIENTS, DirectedLink, LinkQuality};
+use squall_nemeses::partition::NodeCuts;
+use squall_nemeses::probe::PartitionProber;
+use squall_nemeses::topology::{Topology, TopologyShape};
 use squall_nemeses::{
-    Fabric, Fault, Ground, Network, Roles, State, Target, netns, program_folders,
+    ClusterLayout, DesiredState, Fabric, Fault, Network, ObservedRoles, TargetNode, netns,
+    program_directories,
 };
-use support::inside;
+use support::run_isolated;
 
 /// Timeout that is generous enough for a loaded host.
-const BOUND: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Laid {
+struct FabricFixture {
     topology: Topology,
-    targets: Vec<Target>,
+    targets: Vec<TargetNode>,
     spines: Vec<OwnedFd>,
     fabric: Fabric,
 }
 
-impl Laid {
-    fn new(shape: &str) -> Laid {
-        let topology: Topology = shape.parse::<Shape>().unwrap().into();
-        let Built { leaves, spines, ends, .. } = build(&topology).unwrap();
+impl FabricFixture {
+    fn new(shape: &str) -> FabricFixture {
+        let topology: Topology = shape.parse::<TopologyShape>().unwrap().into();
+        let FabricLayout { leaves, spines, ends, .. } = build(&topology).unwrap();
         std::fs::create_dir_all("/run/netns").unwrap();
-        let target = |end: &squall_nemeses::fabric::FabricEnd| {
+        let target = |end: &squall_nemeses::fabric::FabricEndpoint| {
             let path = PathBuf::from(format!("/run/netns/{}", end.id));
             netns::bind(&end.namespace, &path).unwrap();
-            Target {
+            TargetNode {
                 id: end.id.clone(),
                 address: end.address,
                 namespace: path,
@@ -53,13 +54,13 @@ impl Laid {
                 data: PathBuf::from("/run"),
             }
         };
-        let targets: Vec<Target> = ends.iter().map(target).collect();
+        let targets: Vec<TargetNode> = ends.iter().map(target).collect();
         let addresses = targets.iter().map(|target| (target.id.clone(), target.address)).collect();
-        Laid {
+        FabricFixture {
             topology,
             targets,
             spines,
-            fabric: Fabric::open(leaves, addresses, &program_folders()).unwrap(),
+            fabric: Fabric::open(leaves, addresses, &program_directories()).unwrap(),
         }
     }
 
@@ -68,14 +69,14 @@ impl Laid {
         ids.filter(|id| id != CLIENTS).collect()
     }
 
-    fn state(&self, fault: &Fault) -> State {
+    fn resolve_state(&self, fault: &Fault) -> DesiredState {
         let nodes = self.nodes();
-        let ground = Ground { nodes: &nodes, spares: &[], topology: Some(&self.topology) };
-        fault.resolve(ground, &State::default(), &Roles::default()).unwrap().state
+        let layout = ClusterLayout { nodes: &nodes, spares: &[], topology: Some(&self.topology) };
+        fault.resolve(layout, &DesiredState::default(), &ObservedRoles::default()).unwrap().state
     }
 
     /// Returns the number of packets that each spine has received from the leaves.
-    fn taken_in(&self) -> Vec<u64> {
+    fn spine_rx_packets(&self) -> Vec<u64> {
         let count = |spine: &OwnedFd| -> u64 {
             let table = netns::in_namespace(spine, || {
                 std::fs::read_to_string("/proc/thread-self/net/dev").unwrap()
@@ -86,26 +87,26 @@ impl Laid {
                 .filter_map(|line| line.trim().split_once(':'))
                 .filter(|(name, _)| name.starts_with("down"));
             links
-                .map(|(_, figures)| {
-                    figures.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap()
+                .map(|(_, counters)| {
+                    counters.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap()
                 })
                 .sum()
         };
         self.spines.iter().map(count).collect()
     }
 
-    fn target(&self, id: &str) -> &Target {
+    fn target(&self, id: &str) -> &TargetNode {
         self.targets.iter().find(|target| target.id == id).unwrap()
     }
 }
 
 #[test]
 fn every_packet_between_racks_goes_by_the_spine_that_the_topology_names() {
-    inside("every_packet_between_racks_goes_by_the_spine_that_the_topology_names", || {
+    run_isolated("every_packet_between_racks_goes_by_the_spine_that_the_topology_names", || {
         const N: u64 = 500;
-        let laid = Laid::new("3x2");
-        let mut prober = Prober::open(&laid.targets).unwrap();
-        assert!(prober.prove(&Cuts::new(), BOUND).unwrap().ok, "everybody reaches everybody");
+        let fixture = FabricFixture::new("3x2");
+        let mut prober = PartitionProber::open(&fixture.targets).unwrap();
+        assert!(prober.prove(&NodeCuts::new(), TIMEOUT).unwrap().ok, "everybody reaches everybody");
         for (from, to) in [
             ("n1", "n3"),
             ("n3", "n1"),
@@ -114,8 +115,8 @@ fn every_packet_between_racks_goes_by_the_spine_that_the_topology_names() {
             (CLIENTS, "n4"),
             ("n5", CLIENTS),
         ] {
-            let before = laid.taken_in();
-            let (source, target) = (laid.target(from), laid.target(to));
+            let before = fixture.spine_rx_packets();
+            let (source, target) = (fixture.target(from), fixture.target(to));
             let socket = netns::in_namespace(netns::open(&source.namespace).unwrap(), || {
                 UdpSocket::bind((source.address, 0)).unwrap()
             })
@@ -125,15 +126,19 @@ fn every_packet_between_racks_goes_by_the_spine_that_the_topology_names() {
                 // destination.
                 let _ = socket.send_to(b"x", (target.address, 9));
             }
-            let went: Vec<u64> =
-                laid.taken_in().iter().zip(before).map(|(now, before)| now - before).collect();
-            let named = laid.topology.spine_of(&Pair::new(from, to));
-            for (spine, went) in (0..).zip(&went) {
-                let expected = named == Some(spine);
+            let n_packets: Vec<u64> = fixture
+                .spine_rx_packets()
+                .iter()
+                .zip(before)
+                .map(|(now, before)| now - before)
+                .collect();
+            let expected_spine = fixture.topology.spine_of(&DirectedLink::new(from, to));
+            for (spine, n_packets) in (0..).zip(&n_packets) {
+                let expected = expected_spine == Some(spine);
                 assert_eq!(
-                    *went >= N,
+                    *n_packets >= N,
                     expected,
-                    "{from}>{to} by {named:?}: {went} packets at spine {spine}"
+                    "{from}>{to} by {expected_spine:?}: {n_packets} packets at spine {spine}"
                 );
             }
         }
@@ -141,49 +146,59 @@ fn every_packet_between_racks_goes_by_the_spine_that_the_topology_names() {
 }
 
 #[test]
-fn a_lost_rack_or_spine_cuts_exactly_its_links_clients_and_all_and_heals() {
-    inside("a_lost_rack_or_spine_cuts_exactly_its_links_clients_and_all_and_heals", || {
-        let laid = Laid::new("3x2");
-        let mut prober = Prober::open(&laid.targets).unwrap();
-        let rack = Fault::RackDown(RackDown { domain: "rack2".into() });
-        for fault in
-            [rack, Fault::SpineCut(SpineCut { spine: 1 }), Fault::SpineCut(SpineCut { spine: 2 })]
-        {
-            let links = laid.state(&fault).network();
-            let applied = laid.fabric.apply(&links).unwrap();
-            assert_eq!((applied.back_end, applied.n_cuts), (laid.fabric.back_end(), links.len()));
-            let cuts: Cuts =
+fn a_lost_rack_or_spine_cuts_exactly_its_links_until_the_heal() {
+    run_isolated("a_lost_rack_or_spine_cuts_exactly_its_links_until_the_heal", || {
+        let fixture = FabricFixture::new("3x2");
+        let mut prober = PartitionProber::open(&fixture.targets).unwrap();
+        let rack = Fault::RackDown(RackDownFault { domain: "rack2".into() });
+        for fault in [
+            rack,
+            Fault::SpineCut(SpineCutFault { spine: 1 }),
+            Fault::SpineCut(SpineCutFault { spine: 2 }),
+        ] {
+            let links = fixture.resolve_state(&fault).link_qualities();
+            let applied = fixture.fabric.apply(&links).unwrap();
+            assert_eq!(
+                (applied.back_end, applied.n_cuts),
+                (fixture.fabric.back_end(), links.len())
+            );
+            let cuts: NodeCuts =
                 links.keys().map(|pair| (pair.from.clone(), pair.to.clone())).collect();
-            let seen = prober.prove(&cuts, BOUND).unwrap();
-            assert!(seen.ok, "{fault:?}: {seen:?}");
-            let dropped = laid.fabric.dropped().unwrap();
-            let dropped: Option<BTreeSet<Pair>> = dropped.map(|dropped| {
+            let report = prober.prove(&cuts, TIMEOUT).unwrap();
+            assert!(report.ok, "{fault:?}: {report:?}");
+            let dropped = fixture.fabric.dropped().unwrap();
+            let dropped: Option<BTreeSet<DirectedLink>> = dropped.map(|dropped| {
                 dropped.into_iter().filter(|(_, n)| *n > 0).map(|(pair, _)| pair).collect()
             });
             assert!(
                 dropped.is_none_or(|dropped| dropped == links.keys().cloned().collect()),
                 "{fault:?}"
             );
-            laid.fabric.apply(&BTreeMap::new()).unwrap();
-            assert!(prober.prove(&Cuts::new(), BOUND).unwrap().ok, "healed of {fault:?}");
+            fixture.fabric.apply(&BTreeMap::new()).unwrap();
+            assert!(prober.prove(&NodeCuts::new(), TIMEOUT).unwrap().ok, "healed of {fault:?}");
         }
     });
 }
 
 #[test]
-fn what_a_leaf_cannot_do_is_refused_and_leaves_the_links_as_they_were() {
-    inside("what_a_leaf_cannot_do_is_refused_and_leaves_the_links_as_they_were", || {
-        let laid = Laid::new("2x1");
-        let mut prober = Prober::open(&laid.targets).unwrap();
-        let cut = BTreeMap::from([(Pair::new("n1", "n2"), Quality::cut())]);
-        laid.fabric.apply(&cut).unwrap();
-        let slow = Quality { delay_us: 50_000, ..Quality::default() };
-        let error =
-            laid.fabric.apply(&BTreeMap::from([(Pair::new("n2", "n1"), slow)])).unwrap_err();
+fn an_unsupported_quality_is_rejected_and_leaves_the_links_unchanged() {
+    run_isolated("an_unsupported_quality_is_rejected_and_leaves_the_links_unchanged", || {
+        let fixture = FabricFixture::new("2x1");
+        let mut prober = PartitionProber::open(&fixture.targets).unwrap();
+        let cut = BTreeMap::from([(DirectedLink::new("n1", "n2"), LinkQuality::cut())]);
+        fixture.fabric.apply(&cut).unwrap();
+        let slow = LinkQuality { delay_us: 50_000, ..LinkQuality::default() };
+        let error = fixture
+            .fabric
+            .apply(&BTreeMap::from([(DirectedLink::new("n2", "n1"), slow)]))
+            .unwrap_err();
         assert!(error.to_string().contains("n2>n1"), "{error}");
         assert!(
-            laid.fabric.apply(&BTreeMap::from([(Pair::new("n1", "n9"), Quality::cut())])).is_err()
+            fixture
+                .fabric
+                .apply(&BTreeMap::from([(DirectedLink::new("n1", "n9"), LinkQuality::cut())]))
+                .is_err()
         );
-        assert!(prober.prove(&Cuts::from([("n1".into(), "n2".into())]), BOUND).unwrap().ok);
+        assert!(prober.prove(&NodeCuts::from([("n1".into(), "n2".into())]), TIMEOUT).unwrap().ok);
     });
 }

@@ -15,24 +15,24 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use squall_nemeses::links::{AddressCuts, BackEnd, Links, detect};
-use squall_nemeses::partition::{self, Cuts};
-use squall_nemeses::probe::Prober;
-use squall_nemeses::program_folders;
-use support::requirements::missing;
-use support::{Star, inside, skip};
+use squall_nemeses::link_control::{AddressCuts, BackEnd, LinkController, detect};
+use squall_nemeses::partition::{self, NodeCuts};
+use squall_nemeses::probe::PartitionProber;
+use squall_nemeses::program_directories;
+use support::requirements::report_missing;
+use support::{StarNetwork, run_isolated, skip};
 
 /// Timeout for a loaded host; an idle one needs a few milliseconds.
-const BOUND: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-const WITH_PROGRAM: [BackEnd; 2] = [BackEnd::IptablesLegacy, BackEnd::IptablesNft];
-const WITHOUT_PROGRAM: [BackEnd; 2] = [BackEnd::Nftables, BackEnd::PolicyRules];
+const IPTABLES_BACK_ENDS: [BackEnd; 2] = [BackEnd::IptablesLegacy, BackEnd::IptablesNft];
+const NETLINK_BACK_ENDS: [BackEnd; 2] = [BackEnd::Nftables, BackEnd::PolicyRules];
 
-fn addresses(star: &Star, cuts: &Cuts) -> AddressCuts {
+fn to_address_cuts(star: &StarNetwork, cuts: &NodeCuts) -> AddressCuts {
     cuts.iter().map(|(from, to)| (star.address(from), star.address(to))).collect()
 }
 
-fn shapes(nodes: &[String]) -> Vec<(&'static str, Cuts)> {
+fn partition_shapes(nodes: &[String]) -> Vec<(&'static str, NodeCuts)> {
     vec![
         ("halves", partition::halves(nodes)),
         ("majorities-ring", partition::majorities_ring(nodes)),
@@ -43,28 +43,28 @@ fn shapes(nodes: &[String]) -> Vec<(&'static str, Cuts)> {
     ]
 }
 
-fn open(test: &str, star: &Star, back_end: BackEnd) -> Option<Links> {
-    match Links::open(&star.router, Some(back_end), &program_folders()) {
+fn open_back_end(test: &str, star: &StarNetwork, back_end: BackEnd) -> Option<LinkController> {
+    match LinkController::open(&star.router, Some(back_end), &program_directories()) {
         Ok(links) => Some(links),
         Err(error) => {
-            let report = if WITH_PROGRAM.contains(&back_end) { missing } else { skip };
+            let report = if IPTABLES_BACK_ENDS.contains(&back_end) { report_missing } else { skip };
             report(test, &error.to_string());
             None
         }
     }
 }
 
-fn cuts_every_shape(test: &str, back_end: BackEnd) {
-    inside(test, || {
-        let star = Star::new(5);
-        let Some(links) = open(test, &star, back_end) else { return };
-        let mut prober = Prober::open(&star.targets).unwrap();
-        let whole = prober.prove(&Cuts::new(), BOUND).unwrap();
-        assert!(whole.ok, "{whole:?}");
-        for (shape, cuts) in shapes(&star.ids()) {
-            let applied = links.apply(&addresses(&star, &cuts)).unwrap();
+fn check_every_shape(test: &str, back_end: BackEnd) {
+    run_isolated(test, || {
+        let star = StarNetwork::new(5);
+        let Some(links) = open_back_end(test, &star, back_end) else { return };
+        let mut prober = PartitionProber::open(&star.targets).unwrap();
+        let connected = prober.prove(&NodeCuts::new(), TIMEOUT).unwrap();
+        assert!(connected.ok, "{connected:?}");
+        for (shape, cuts) in partition_shapes(&star.ids()) {
+            let applied = links.apply(&to_address_cuts(&star, &cuts)).unwrap();
             assert_eq!((applied.back_end, applied.n_cuts), (back_end, cuts.len()));
-            let report = prober.prove(&cuts, BOUND).unwrap();
+            let report = prober.prove(&cuts, TIMEOUT).unwrap();
             assert!(report.ok, "{shape}: {report:?}");
             let matrix = prober.matrix(Duration::from_millis(20)).unwrap();
             let expected: BTreeSet<_> = partition::halves(&star.ids())
@@ -73,21 +73,21 @@ fn cuts_every_shape(test: &str, back_end: BackEnd) {
                 .filter(|pair| !cuts.contains(pair))
                 .collect();
             assert_eq!(matrix.passed, expected, "{shape}:\n{matrix}");
-            let standing = links.standing().unwrap();
-            assert!(standing.keys().eq(addresses(&star, &cuts).iter()));
+            let installed = links.installed_cuts().unwrap();
+            assert!(installed.keys().eq(to_address_cuts(&star, &cuts).iter()));
             assert!(
-                standing.values().all(|dropped| back_end == BackEnd::PolicyRules
+                installed.values().all(|dropped| back_end == BackEnd::PolicyRules
                     || dropped.is_some_and(|packets| packets >= 1)),
-                "{standing:?}"
+                "{installed:?}"
             );
             links.apply(&AddressCuts::new()).unwrap();
-            let healed = prober.prove(&Cuts::new(), BOUND).unwrap();
+            let healed = prober.prove(&NodeCuts::new(), TIMEOUT).unwrap();
             assert!(healed.ok, "{shape} healed: {healed:?}");
         }
     });
 }
 
-fn all_pairs(star: &Star) -> Cuts {
+fn all_pairs(star: &StarNetwork) -> NodeCuts {
     let ids = star.ids();
     ids.iter()
         .flat_map(|from| ids.iter().map(|to| (from.clone(), to.clone())))
@@ -98,38 +98,38 @@ fn all_pairs(star: &Star) -> Cuts {
 #[test]
 #[ignore = "needs iptables"]
 fn iptables_legacy_cuts_every_shape() {
-    cuts_every_shape("iptables_legacy_cuts_every_shape", BackEnd::IptablesLegacy);
+    check_every_shape("iptables_legacy_cuts_every_shape", BackEnd::IptablesLegacy);
 }
 
 #[test]
 #[ignore = "needs iptables"]
 fn iptables_nft_cuts_every_shape() {
-    cuts_every_shape("iptables_nft_cuts_every_shape", BackEnd::IptablesNft);
+    check_every_shape("iptables_nft_cuts_every_shape", BackEnd::IptablesNft);
 }
 
 #[test]
 fn nftables_cuts_every_shape() {
-    cuts_every_shape("nftables_cuts_every_shape", BackEnd::Nftables);
+    check_every_shape("nftables_cuts_every_shape", BackEnd::Nftables);
 }
 
 #[test]
 fn policy_rules_cut_every_shape() {
-    cuts_every_shape("policy_rules_cut_every_shape", BackEnd::PolicyRules);
+    check_every_shape("policy_rules_cut_every_shape", BackEnd::PolicyRules);
 }
 
 /// Alternates between two sets of cuts that both cut n1 -> n2, and checks that no packet of a UDP
 /// flood on that link gets through.
-fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
-    inside(test, || {
-        let star = Star::new(5);
-        let Some(links) = open(test, &star, back_end) else { return };
+fn check_atomic_replacement(test: &str, back_end: BackEnd) {
+    run_isolated(test, || {
+        let star = StarNetwork::new(5);
+        let Some(links) = open_back_end(test, &star, back_end) else { return };
         let nodes = star.ids();
         let sets = [partition::isolate("n1", &nodes), partition::halves(&nodes[..4])]
-            .map(|cuts| addresses(&star, &cuts));
+            .map(|cuts| to_address_cuts(&star, &cuts));
         let flooded = (star.address("n1"), star.address("n2"));
-        let receiver = star.at("n2", || UdpSocket::bind((flooded.1, 4000)).unwrap());
+        let receiver = star.on_node("n2", || UdpSocket::bind((flooded.1, 4000)).unwrap());
         receiver.set_nonblocking(true).unwrap();
-        let sender = star.at("n1", || UdpSocket::bind((flooded.0, 0)).unwrap());
+        let sender = star.on_node("n1", || UdpSocket::bind((flooded.0, 0)).unwrap());
         let with_flooded: Vec<AddressCuts> =
             sets.iter().map(|cuts| cuts.iter().copied().chain([flooded]).collect()).collect();
         links.apply(&with_flooded[0]).unwrap();
@@ -143,12 +143,13 @@ fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
                     );
                 }
             });
-            let mut turn = 0;
-            let deadline = Instant::now() + BOUND;
-            let is_thin = || n_sent.load(Ordering::Relaxed) <= 1000 && Instant::now() < deadline;
-            while turn < 100 || is_thin() {
-                turn += 1;
-                links.apply(&with_flooded[turn % 2]).unwrap();
+            let mut round = 0;
+            let deadline = Instant::now() + TIMEOUT;
+            let needs_more_packets =
+                || n_sent.load(Ordering::Relaxed) <= 1000 && Instant::now() < deadline;
+            while round < 100 || needs_more_packets() {
+                round += 1;
+                links.apply(&with_flooded[round % 2]).unwrap();
             }
             stop.store(true, Ordering::Relaxed);
         });
@@ -157,7 +158,7 @@ fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
         assert_eq!(leak.kind(), ErrorKind::WouldBlock);
         links.apply(&AddressCuts::new()).unwrap();
         receiver.set_nonblocking(false).unwrap();
-        receiver.set_read_timeout(Some(BOUND)).unwrap();
+        receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
         sender.send_to(b"healed", (flooded.1, 4000)).unwrap();
         receiver.recv_from(&mut [0; 8]).unwrap();
     });
@@ -166,7 +167,7 @@ fn leaves_no_gap_between_two_sets(test: &str, back_end: BackEnd) {
 #[test]
 #[ignore = "needs iptables"]
 fn iptables_legacy_leaves_no_gap_between_two_sets() {
-    leaves_no_gap_between_two_sets(
+    check_atomic_replacement(
         "iptables_legacy_leaves_no_gap_between_two_sets",
         BackEnd::IptablesLegacy,
     );
@@ -175,36 +176,31 @@ fn iptables_legacy_leaves_no_gap_between_two_sets() {
 #[test]
 #[ignore = "needs iptables"]
 fn iptables_nft_leaves_no_gap_between_two_sets() {
-    leaves_no_gap_between_two_sets(
-        "iptables_nft_leaves_no_gap_between_two_sets",
-        BackEnd::IptablesNft,
-    );
+    check_atomic_replacement("iptables_nft_leaves_no_gap_between_two_sets", BackEnd::IptablesNft);
 }
 
 #[test]
 fn nftables_leaves_no_gap_between_two_sets() {
-    leaves_no_gap_between_two_sets("nftables_leaves_no_gap_between_two_sets", BackEnd::Nftables);
+    check_atomic_replacement("nftables_leaves_no_gap_between_two_sets", BackEnd::Nftables);
 }
 
 #[test]
 fn policy_rules_leave_no_gap_between_two_sets() {
-    leaves_no_gap_between_two_sets(
-        "policy_rules_leave_no_gap_between_two_sets",
-        BackEnd::PolicyRules,
-    );
+    check_atomic_replacement("policy_rules_leave_no_gap_between_two_sets", BackEnd::PolicyRules);
 }
 
-fn stalls_a_connection(test: &str, back_ends: [BackEnd; 2]) {
-    inside(test, || {
+fn check_connection_stalls(test: &str, back_ends: [BackEnd; 2]) {
+    run_isolated(test, || {
         for back_end in back_ends {
-            let star = Star::new(2);
-            let Some(links) = open(test, &star, back_end) else { continue };
-            let listener = star.at("n2", || TcpListener::bind((star.address("n2"), 4000)).unwrap());
+            let star = StarNetwork::new(2);
+            let Some(links) = open_back_end(test, &star, back_end) else { continue };
+            let listener =
+                star.on_node("n2", || TcpListener::bind((star.address("n2"), 4000)).unwrap());
             let mut client =
-                star.at("n1", || TcpStream::connect((star.address("n2"), 4000)).unwrap());
+                star.on_node("n1", || TcpStream::connect((star.address("n2"), 4000)).unwrap());
             let (mut server, _) = listener.accept().unwrap();
             server.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-            links.apply(&addresses(&star, &partition::isolate("n1", &star.ids()))).unwrap();
+            links.apply(&to_address_cuts(&star, &partition::isolate("n1", &star.ids()))).unwrap();
             client.write_all(b"during the cut").unwrap();
             let silence = server.read(&mut [0; 64]).unwrap_err();
             assert_eq!(
@@ -213,7 +209,7 @@ fn stalls_a_connection(test: &str, back_ends: [BackEnd; 2]) {
                 "{back_end}: a stall is neither end nor error"
             );
             links.apply(&AddressCuts::new()).unwrap();
-            server.set_read_timeout(Some(BOUND)).unwrap();
+            server.set_read_timeout(Some(TIMEOUT)).unwrap();
             assert_eq!(server.read(&mut [0; 64]).unwrap(), b"during the cut".len(), "{back_end}");
         }
     });
@@ -221,22 +217,25 @@ fn stalls_a_connection(test: &str, back_ends: [BackEnd; 2]) {
 
 #[test]
 fn an_established_connection_stalls_silently_and_goes_on_after_the_heal() {
-    stalls_a_connection(
+    check_connection_stalls(
         "an_established_connection_stalls_silently_and_goes_on_after_the_heal",
-        WITHOUT_PROGRAM,
+        NETLINK_BACK_ENDS,
     );
 }
 
 #[test]
 #[ignore = "needs iptables"]
 fn iptables_stalls_a_connection_silently_until_the_heal() {
-    stalls_a_connection("iptables_stalls_a_connection_silently_until_the_heal", WITH_PROGRAM);
+    check_connection_stalls(
+        "iptables_stalls_a_connection_silently_until_the_heal",
+        IPTABLES_BACK_ENDS,
+    );
 }
 
 #[test]
-fn works_without_any_program() {
-    inside("works_without_any_program", || {
-        let star = Star::new(3);
+fn works_without_any_external_program() {
+    run_isolated("works_without_any_external_program", || {
+        let star = StarNetwork::new(3);
         for found in detect(&[]).unwrap() {
             match found.back_end {
                 BackEnd::IptablesLegacy | BackEnd::IptablesNft => {
@@ -247,19 +246,19 @@ fn works_without_any_program() {
                 }
             }
         }
-        let links = Links::open(&star.router, None, &[]).unwrap();
+        let links = LinkController::open(&star.router, None, &[]).unwrap();
         assert_eq!(links.back_end(), BackEnd::Nftables);
         assert_eq!(links.refused().len(), 2);
     });
 }
 
 #[test]
-fn takes_the_best_that_works_and_says_why_not_a_better_one() {
-    inside("takes_the_best_that_works_and_says_why_not_a_better_one", || {
-        let star = Star::new(2);
-        let detected = detect(&program_folders()).unwrap();
+fn selects_the_best_working_back_end_and_lists_the_rejected_ones() {
+    run_isolated("selects_the_best_working_back_end_and_lists_the_rejected_ones", || {
+        let star = StarNetwork::new(2);
+        let detected = detect(&program_directories()).unwrap();
         let best = detected.iter().find(|found| found.outcome.is_ok()).unwrap().back_end;
-        let links = Links::open(&star.router, None, &program_folders()).unwrap();
+        let links = LinkController::open(&star.router, None, &program_directories()).unwrap();
         assert_eq!(links.back_end(), best);
         let better: Vec<BackEnd> =
             BackEnd::OF_ROUTER.into_iter().filter(|&back_end| back_end < best).collect();
@@ -267,17 +266,17 @@ fn takes_the_best_that_works_and_says_why_not_a_better_one() {
     });
 }
 
-fn opens_twice(test: &str, back_ends: [BackEnd; 2]) {
-    inside(test, || {
+fn check_reopen_clears_rules(test: &str, back_ends: [BackEnd; 2]) {
+    run_isolated(test, || {
         for back_end in back_ends {
-            let star = Star::new(2);
-            let cuts = addresses(&star, &partition::isolate("n1", &star.ids()));
+            let star = StarNetwork::new(2);
+            let cuts = to_address_cuts(&star, &partition::isolate("n1", &star.ids()));
             for _ in 0..2 {
-                let Some(links) = open(test, &star, back_end) else {
+                let Some(links) = open_back_end(test, &star, back_end) else {
                     break;
                 };
                 assert_eq!(
-                    links.standing().unwrap().len(),
+                    links.installed_cuts().unwrap().len(),
                     0,
                     "{back_end}: a new owner starts from nothing"
                 );
@@ -289,35 +288,35 @@ fn opens_twice(test: &str, back_ends: [BackEnd; 2]) {
 
 #[test]
 fn opening_twice_leaves_one_set_of_rules() {
-    opens_twice("opening_twice_leaves_one_set_of_rules", WITHOUT_PROGRAM);
+    check_reopen_clears_rules("opening_twice_leaves_one_set_of_rules", NETLINK_BACK_ENDS);
 }
 
 #[test]
 #[ignore = "needs iptables"]
 fn opening_iptables_twice_leaves_one_set_of_rules() {
-    opens_twice("opening_iptables_twice_leaves_one_set_of_rules", WITH_PROGRAM);
+    check_reopen_clears_rules("opening_iptables_twice_leaves_one_set_of_rules", IPTABLES_BACK_ENDS);
 }
 
 #[test]
 fn a_large_cluster_gets_a_back_end_that_holds_all_its_cuts() {
     const NAME: &str = "a_large_cluster_gets_a_back_end_that_holds_all_its_cuts";
-    inside(NAME, || {
+    run_isolated(NAME, || {
         const N_NODES: u8 = 100;
         let node = |number: u8| std::net::Ipv4Addr::new(10, 9, 0, number);
         let pairs = (0..N_NODES)
             .flat_map(|from| (0..N_NODES).map(move |to| (from, to)))
             .filter(|(from, to)| from != to);
         let every_cut: AddressCuts = pairs.map(|(from, to)| (node(from), node(to))).collect();
-        for (choice, folders) in [
-            (None, program_folders()),
+        for (choice, dirs) in [
+            (None, program_directories()),
             (None, Vec::new()),
             (Some(BackEnd::PolicyRules), Vec::new()),
         ] {
-            let star = Star::new(2);
-            let links = Links::open_for(N_NODES, &star.router, choice, &folders).unwrap();
-            for wanted in [&every_cut, &AddressCuts::new(), &every_cut] {
-                let applied = links.apply(wanted).unwrap();
-                assert!(links.standing().unwrap().keys().eq(wanted.iter()));
+            let star = StarNetwork::new(2);
+            let links = LinkController::open_for(N_NODES, &star.router, choice, &dirs).unwrap();
+            for cuts in [&every_cut, &AddressCuts::new(), &every_cut] {
+                let applied = links.apply(cuts).unwrap();
+                assert!(links.installed_cuts().unwrap().keys().eq(cuts.iter()));
                 println!(
                     "measured {}: {} cuts in {} us",
                     applied.back_end, applied.n_cuts, applied.duration_us
@@ -328,10 +327,10 @@ fn a_large_cluster_gets_a_back_end_that_holds_all_its_cuts() {
 }
 
 #[test]
-fn the_probe_is_not_fooled() {
-    inside("the_probe_is_not_fooled", || {
-        let star = Star::new(3);
-        let mut prober = Prober::open(&star.targets).unwrap();
+fn the_probe_detects_unapplied_cuts_and_dead_links() {
+    run_isolated("the_probe_detects_unapplied_cuts_and_dead_links", || {
+        let star = StarNetwork::new(3);
+        let mut prober = PartitionProber::open(&star.targets).unwrap();
         let bound = Duration::from_millis(100);
         let never_applied = prober.prove(&partition::isolate("n1", &star.ids()), bound).unwrap();
         assert!(!never_applied.ok);
@@ -342,13 +341,13 @@ fn the_probe_is_not_fooled() {
         );
 
         squall_nemeses::netns::in_namespace(&star.router, || {
-            let mut netlink = squall_nemeses::netlink::Netlink::open().unwrap();
+            let mut netlink = squall_nemeses::netlink::NetlinkSocket::open().unwrap();
             let link = netlink.index("v-n3").unwrap();
             netlink.set_link(link, false).unwrap();
         })
         .unwrap();
         let start = Instant::now();
-        let link_down = prober.prove(&Cuts::new(), bound).unwrap();
+        let link_down = prober.prove(&NodeCuts::new(), bound).unwrap();
         assert!(!link_down.ok && start.elapsed() >= bound);
         let touches_n3 = |(from, to): &(String, String)| from == "n3" || to == "n3";
         assert!(
@@ -357,7 +356,7 @@ fn the_probe_is_not_fooled() {
                 && link_down.dead.iter().all(touches_n3),
             "{link_down:?}"
         );
-        let error = prober.prove(&Cuts::from([("n1".into(), "n9".into())]), bound).unwrap_err();
+        let error = prober.prove(&NodeCuts::from([("n1".into(), "n9".into())]), bound).unwrap_err();
         assert_eq!(error.to_string(), "unknown node `n9`");
     });
 }

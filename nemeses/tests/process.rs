@@ -13,19 +13,19 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
-use squall_nemeses::process::{self, Signal, is_paused, kill, pause, processes_of, resume};
-use support::inside;
+use squall_nemeses::process::{self, Signal, is_paused, kill, namespace_pids, pause, resume};
+use support::run_isolated;
 
 /// Timeout that is generous enough for a loaded host.
-const BOUND: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A stand-in for a node: a shell that runs as PID 1 of its own PID namespace.
-struct Node {
+struct ShellNode {
     init: Child,
 }
 
-impl Node {
-    fn start(script: &str) -> Node {
+impl ShellNode {
+    fn start(script: &str) -> ShellNode {
         let start = || {
             // `CLONE_NEWPID` affects all later children of the calling thread, so use a separate
             // thread.
@@ -33,19 +33,19 @@ impl Node {
             Command::new("/bin/sh").args(["-c", script]).stdin(Stdio::null()).spawn().unwrap()
         };
         let init = std::thread::scope(|scope| scope.spawn(start).join().unwrap());
-        Node { init }
+        ShellNode { init }
     }
 
     fn pid(&self) -> u32 {
         self.init.id()
     }
 
-    fn wait_for(&self, n_processes: usize) {
-        until(|| processes_of(self.pid()).unwrap().len() >= n_processes);
+    fn wait_for_processes(&self, n_processes: usize) {
+        wait_until(|| namespace_pids(self.pid()).unwrap().len() >= n_processes);
     }
 }
 
-impl Drop for Node {
+impl Drop for ShellNode {
     fn drop(&mut self) {
         // In most tests the shell has already been killed.
         let _ = self.init.kill();
@@ -53,43 +53,44 @@ impl Drop for Node {
     }
 }
 
-fn until(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + BOUND;
+fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "the condition did not come true within {BOUND:?}");
+        assert!(Instant::now() < deadline, "the condition did not come true within {TIMEOUT:?}");
         std::thread::yield_now();
     }
 }
 
-const PARENT: usize = 4;
+const STAT_PPID: usize = 4;
 /// The field `cminflt` of `/proc/PID/stat`, which grows with every child that the process reaps.
-const FAULTS_OF_REAPED: usize = 11;
-const USER_TICKS: usize = 14;
+const STAT_CMINFLT: usize = 11;
+const STAT_UTIME: usize = 14;
 
 /// Returns field `number` of `/proc/PID/stat`, numbered as in `man 5 proc`.
-fn field(pid: u32, number: usize) -> Option<u64> {
+fn stat_field(pid: u32, number: usize) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
-const FAMILY: &str =
+const PROCESS_TREE_SCRIPT: &str =
     "sleep 1000 & sh -c 'sleep 1000 & (sleep 1000; :) & wait' & while :; do :; done";
-const FORKS: &str = "(while :; do /bin/true; done) & (while :; do /bin/true & wait; done) & wait";
+const FORK_LOOP_SCRIPT: &str =
+    "(while :; do /bin/true; done) & (while :; do /bin/true & wait; done) & wait";
 
 #[test]
 fn kill_ends_every_process_of_the_node_at_once() {
-    inside("kill_ends_every_process_of_the_node_at_once", || {
-        let node = Node::start(FAMILY);
-        node.wait_for(4);
-        let processes = processes_of(node.pid()).unwrap();
-        let killed = kill(node.pid(), BOUND).unwrap();
+    run_isolated("kill_ends_every_process_of_the_node_at_once", || {
+        let node = ShellNode::start(PROCESS_TREE_SCRIPT);
+        node.wait_for_processes(4);
+        let processes = namespace_pids(node.pid()).unwrap();
+        let killed = kill(node.pid(), TIMEOUT).unwrap();
         assert!(killed.ok && killed.n_processes >= 4, "{killed:?}");
-        assert_eq!(processes_of(node.pid()).unwrap(), Vec::<u32>::new());
+        assert_eq!(namespace_pids(node.pid()).unwrap(), Vec::<u32>::new());
         assert!(
             processes.iter().all(|pid| !process::signal(*pid, Signal::Kill).unwrap()),
             "one of {processes:?} still lives"
         );
-        let again = kill(node.pid(), BOUND).unwrap();
+        let again = kill(node.pid(), TIMEOUT).unwrap();
         assert!(again.ok && again.n_processes == 0, "{again:?}");
         println!("measured kill of {} processes: {} us", killed.n_processes, killed.duration_us);
     });
@@ -97,24 +98,24 @@ fn kill_ends_every_process_of_the_node_at_once() {
 
 #[test]
 fn a_paused_node_does_nothing_until_it_is_continued() {
-    inside("a_paused_node_does_nothing_until_it_is_continued", || {
-        let node = Node::start(&format!("({FAMILY}) & wait"));
-        node.wait_for(5);
+    run_isolated("a_paused_node_does_nothing_until_it_is_continued", || {
+        let node = ShellNode::start(&format!("({PROCESS_TREE_SCRIPT}) & wait"));
+        node.wait_for_processes(5);
         assert!(!is_paused(node.pid()).unwrap());
-        let paused = pause(node.pid(), BOUND).unwrap();
+        let paused = pause(node.pid(), TIMEOUT).unwrap();
         assert!(paused.ok && paused.unlike.is_empty() && paused.processes.len() >= 5, "{paused:?}");
         assert!(is_paused(node.pid()).unwrap());
         let spent = |processes: &[u32]| -> Vec<_> {
-            processes.iter().map(|pid| field(*pid, USER_TICKS)).collect()
+            processes.iter().map(|pid| stat_field(*pid, STAT_UTIME)).collect()
         };
         let before = spent(&paused.processes);
         // Wait long enough for a running process to be charged a 10 ms tick.
         let until_then = Instant::now() + Duration::from_millis(50);
-        until(|| Instant::now() > until_then);
+        wait_until(|| Instant::now() > until_then);
         assert_eq!(spent(&paused.processes), before);
-        let resumed = resume(node.pid(), BOUND).unwrap();
+        let resumed = resume(node.pid(), TIMEOUT).unwrap();
         assert!(resumed.ok && resumed.processes == paused.processes, "{resumed:?}");
-        until(|| spent(&paused.processes) != before);
+        wait_until(|| spent(&paused.processes) != before);
         println!(
             "measured pause of {} processes: {} us, continue: {} us",
             paused.processes.len(),
@@ -125,59 +126,59 @@ fn a_paused_node_does_nothing_until_it_is_continued() {
 }
 
 #[test]
-fn a_node_that_forks_without_end_is_paused_as_a_whole_and_goes_on_as_a_whole() {
-    inside("a_node_that_forks_without_end_is_paused_as_a_whole_and_goes_on_as_a_whole", || {
-        let node = Node::start(FORKS);
+fn an_endlessly_forking_node_is_paused_and_resumed_as_a_whole() {
+    run_isolated("an_endlessly_forking_node_is_paused_and_resumed_as_a_whole", || {
+        let node = ShellNode::start(FORK_LOOP_SCRIPT);
         let loops = || -> Vec<u32> {
-            processes_of(node.pid())
+            namespace_pids(node.pid())
                 .unwrap()
                 .into_iter()
-                .filter(|pid| field(*pid, PARENT) == Some(node.pid().into()))
+                .filter(|pid| stat_field(*pid, STAT_PPID) == Some(node.pid().into()))
                 .collect()
         };
-        until(|| loops().len() == 2);
+        wait_until(|| loops().len() == 2);
         let loops = loops();
         for round in 0..50 {
-            let paused = pause(node.pid(), BOUND).unwrap();
+            let paused = pause(node.pid(), TIMEOUT).unwrap();
             assert!(paused.ok, "{round}: {paused:?}");
             assert_eq!(
-                processes_of(node.pid()).unwrap(),
+                namespace_pids(node.pid()).unwrap(),
                 paused.processes,
                 "nobody came or went since"
             );
-            let reaped: Vec<_> = loops.iter().map(|pid| field(*pid, FAULTS_OF_REAPED)).collect();
-            let resumed = resume(node.pid(), BOUND).unwrap();
+            let reaped: Vec<_> = loops.iter().map(|pid| stat_field(*pid, STAT_CMINFLT)).collect();
+            let resumed = resume(node.pid(), TIMEOUT).unwrap();
             assert!(resumed.ok, "{round}: {resumed:?}");
             for (pid, before) in loops.iter().zip(reaped) {
-                until(|| field(*pid, FAULTS_OF_REAPED) > before);
+                wait_until(|| stat_field(*pid, STAT_CMINFLT) > before);
             }
         }
     });
 }
 
 #[test]
-fn pause_and_kill_reach_a_namespace_inside_the_nodes() {
-    inside("pause_and_kill_reach_a_namespace_inside_the_nodes", || {
-        let outer = Node::start("unshare --pid --fork sh -c 'sleep 1000 & wait' & wait");
-        outer.wait_for(3);
-        let paused = pause(outer.pid(), BOUND).unwrap();
+fn pause_and_kill_reach_a_nested_pid_namespace() {
+    run_isolated("pause_and_kill_reach_a_nested_pid_namespace", || {
+        let outer = ShellNode::start("unshare --pid --fork sh -c 'sleep 1000 & wait' & wait");
+        outer.wait_for_processes(3);
+        let paused = pause(outer.pid(), TIMEOUT).unwrap();
         assert!(paused.ok && paused.processes.len() == 3, "{paused:?}");
-        assert!(kill(outer.pid(), BOUND).unwrap().ok, "a paused node can be killed");
+        assert!(kill(outer.pid(), TIMEOUT).unwrap().ok, "a paused node can be killed");
         assert!(paused.processes.iter().all(|pid| !process::signal(*pid, Signal::Kill).unwrap()));
     });
 }
 
 #[test]
-fn a_node_without_processes_is_never_called_paused() {
-    inside("a_node_without_processes_is_never_called_paused", || {
-        let node = Node::start("exec sleep 1000");
-        until(|| {
+fn a_node_without_processes_is_never_reported_as_paused() {
+    run_isolated("a_node_without_processes_is_never_reported_as_paused", || {
+        let node = ShellNode::start("exec sleep 1000");
+        wait_until(|| {
             std::fs::read_to_string(format!("/proc/{}/comm", node.pid())).unwrap() == "sleep\n"
         });
         let paused = pause(node.pid(), Duration::from_millis(20)).unwrap();
         assert!(!paused.ok && paused.processes.is_empty(), "{paused:?}");
         assert!(!is_paused(node.pid()).unwrap());
-        let ended = kill(node.pid(), BOUND).unwrap();
+        let ended = kill(node.pid(), TIMEOUT).unwrap();
         assert!(ended.ok);
         assert!(!pause(node.pid(), Duration::from_millis(20)).unwrap().ok, "nor is a dead one");
     });

@@ -19,14 +19,14 @@ mod support;
 use std::process::Command;
 
 /// Runs `command` to completion and returns its stdout followed by its stderr.
-fn said(command: &mut Command) -> String {
-    let output = support::program::output(command);
+fn combined_output(command: &mut Command) -> String {
+    let output = support::program::run_with_timeout(command);
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
 /// Returns whether `count` is within five standard deviations of the mean of Binomial(`n`,
 /// `share`).
-fn is_binomial(count: u32, n: u32, share: f64) -> bool {
+fn fits_binomial(count: u32, n: u32, share: f64) -> bool {
     let (count, n) = (f64::from(count), f64::from(n));
     (count - n * share).abs() <= 5.0 * (n * share * (1.0 - share)).sqrt()
 }

@@ -25,9 +25,9 @@ const HOST: Ipv4Addr = Ipv4Addr::new(127, 79, 0, 1);
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// The node processes, which are killed on drop.
-struct Nodes(Vec<Child>);
+struct BenchNodes(Vec<Child>);
 
-impl Drop for Nodes {
+impl Drop for BenchNodes {
     fn drop(&mut self) {
         for node in &mut self.0 {
             let _ = node.kill();
@@ -36,7 +36,7 @@ impl Drop for Nodes {
     }
 }
 
-fn start_nodes(folder: &Path) -> (Nodes, Vec<SocketAddr>) {
+fn start_nodes(dir: &Path) -> (BenchNodes, Vec<SocketAddr>) {
     let listeners: Vec<_> = (0..3).map(|_| TcpListener::bind((HOST, 0)).unwrap()).collect();
     let addresses: Vec<SocketAddr> =
         listeners.iter().map(|listener| listener.local_addr().unwrap()).collect();
@@ -45,22 +45,22 @@ fn start_nodes(folder: &Path) -> (Nodes, Vec<SocketAddr>) {
         let name = format!("n{}", node + 1);
         let mut command = Command::new(env!("CARGO_BIN_EXE_squall-node"));
         command.args(["raft", "--id", &name, "--listen", &addresses[node].to_string()]);
-        for (place, address) in addresses.iter().enumerate() {
-            command.args(["--peer", &format!("n{}={address}", place + 1)]);
+        for (index, address) in addresses.iter().enumerate() {
+            command.args(["--peer", &format!("n{}={address}", index + 1)]);
         }
         command
             .arg("--data")
-            .arg(folder.join(&name))
+            .arg(dir.join(&name))
             .arg("--trace")
-            .arg(folder.join(format!("{name}.trace")));
+            .arg(dir.join(format!("{name}.trace")));
         command.stderr(Stdio::null()).spawn().unwrap()
     });
-    (Nodes(nodes.collect()), addresses)
+    (BenchNodes(nodes.collect()), addresses)
 }
 
 /// Returns a process's user plus system CPU time: fields 14 and 15 of its stat file, in ticks of 10
 /// ms (proc_pid_stat(5)).
-fn cpu_us(pid: &str) -> u64 {
+fn cpu_time_us(pid: &str) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let (_, fields) = stat.rsplit_once(')').unwrap();
     let ticks: u64 =
@@ -68,7 +68,7 @@ fn cpu_us(pid: &str) -> u64 {
     ticks * 10_000
 }
 
-async fn ask(stream: &mut TcpStream, body: &str, buffer: &mut Vec<u8>) -> Value {
+async fn send_request(stream: &mut TcpStream, body: &str, buffer: &mut Vec<u8>) -> Value {
     let text = format!(r#"{{"v":1,"header":{{"id":1}},"body":{body}}}"#);
     buffer.clear();
     buffer.extend_from_slice(&u32::try_from(text.len()).unwrap().to_be_bytes());
@@ -82,11 +82,11 @@ async fn ask(stream: &mut TcpStream, body: &str, buffer: &mut Vec<u8>) -> Value 
     reply["body"].take()
 }
 
-async fn leader(addresses: &[SocketAddr]) -> SocketAddr {
+async fn wait_for_leader(addresses: &[SocketAddr]) -> SocketAddr {
     loop {
         for address in addresses {
             if let Ok(mut stream) = TcpStream::connect(address).await {
-                let status = ask(&mut stream, r#"{"status":{}}"#, &mut Vec::new()).await;
+                let status = send_request(&mut stream, r#"{"status":{}}"#, &mut Vec::new()).await;
                 if status["status"]["role"] == "leader" {
                     return *address;
                 }
@@ -97,12 +97,12 @@ async fn leader(addresses: &[SocketAddr]) -> SocketAddr {
 }
 
 /// Runs one client. Counts its acknowledged puts between `from` and `until`, with latencies in µs.
-async fn put_on(
+async fn run_put_client(
     address: SocketAddr,
-    number: usize,
+    client: usize,
     from: Instant,
     until: Instant,
-    done: Rc<Cell<u64>>,
+    n_puts: Rc<Cell<u64>>,
     latencies: Rc<RefCell<Vec<u64>>>,
 ) {
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -113,37 +113,37 @@ async fn put_on(
         if begun >= until {
             return;
         }
-        let body = format!(r#"{{"put":{{"key":"k{}","value":"{number}-{value}"}}}}"#, value % 16);
-        let reply = ask(&mut stream, &body, &mut buffer).await;
+        let body = format!(r#"{{"put":{{"key":"k{}","value":"{client}-{value}"}}}}"#, value % 16);
+        let reply = send_request(&mut stream, &body, &mut buffer).await;
         assert!(reply["stored"].is_object(), "{reply}");
         let ended = Instant::now();
         if begun >= from && ended < until {
-            done.set(done.get() + 1);
+            n_puts.set(n_puts.get() + 1);
             latencies.borrow_mut().push(u64::try_from((ended - begun).as_micros()).unwrap());
         }
     }
 }
 
 fn main() {
-    let mut numbers = std::env::args().skip(1).filter_map(|word| word.parse::<u64>().ok());
+    let mut numbers = std::env::args().skip(1).filter_map(|arg| arg.parse::<u64>().ok());
     let seconds = numbers.next().unwrap_or(5);
     let clients = usize::try_from(numbers.next().unwrap_or(64)).unwrap();
-    let folder = tempfile::tempdir_in("/dev/shm").unwrap();
-    let (nodes, addresses) = start_nodes(folder.path());
+    let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+    let (nodes, addresses) = start_nodes(dir.path());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (done, latencies) = (Rc::new(Cell::new(0)), Rc::new(RefCell::new(Vec::new())));
+    let (n_puts, latencies) = (Rc::new(Cell::new(0)), Rc::new(RefCell::new(Vec::new())));
     runtime.block_on(LocalSet::new().run_until(async {
-        let address = leader(&addresses).await;
+        let address = wait_for_leader(&addresses).await;
         let from = Instant::now() + WARM_UP;
         let until = from + Duration::from_secs(seconds);
         let tasks: Vec<_> = (0..clients)
             .map(|number| {
-                tokio::task::spawn_local(put_on(
+                tokio::task::spawn_local(run_put_client(
                     address,
                     number,
                     from,
                     until,
-                    Rc::clone(&done),
+                    Rc::clone(&n_puts),
                     Rc::clone(&latencies),
                 ))
             })
@@ -154,19 +154,19 @@ fn main() {
     }));
     // CPU time includes the warm-up but the put count does not, so the cost per put is slightly too
     // high.
-    let nodes_us: u64 = nodes.0.iter().map(|node| cpu_us(&node.id().to_string())).sum();
-    let clients_us = cpu_us("self");
-    let puts = done.get().max(1);
+    let nodes_us: u64 = nodes.0.iter().map(|node| cpu_time_us(&node.id().to_string())).sum();
+    let clients_us = cpu_time_us("self");
+    let puts = n_puts.get().max(1);
     let mut latencies = latencies.take();
     latencies.sort_unstable();
-    let at = |part: usize| latencies[(latencies.len() - 1) * part / 1000];
+    let latency_at = |per_mille: usize| latencies[(latencies.len() - 1) * per_mille / 1000];
     let line = format!(
         "{} puts/s with {clients} clients over {seconds} s; latency in us: median {}, 99 % {}, 99.9 % {}; CPU per put in us: \
          nodes {}, clients {}\n",
-        done.get() / seconds,
-        at(500),
-        at(990),
-        at(999),
+        n_puts.get() / seconds,
+        latency_at(500),
+        latency_at(990),
+        latency_at(999),
         nodes_us / puts,
         clients_us / puts
     );

@@ -19,7 +19,7 @@ pub const COMPILED: bool = cfg!(any(feature = "bugs", debug_assertions));
 /// The built-in store that a planted bug belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Store {
+pub enum BugStore {
     /// The Raft store.
     Raft,
     /// The quorum store.
@@ -70,10 +70,10 @@ macro_rules! bugs {
             }
 
             /// Returns the store that the bug is planted in.
-            pub fn store(self) -> Store {
+            pub fn store(self) -> BugStore {
                 match self {
-                    $(Bug::$id => Store::$store,)*
-                    Bug::C1 => Store::Raft,
+                    $(Bug::$id => BugStore::$store,)*
+                    Bug::C1 => BugStore::Raft,
                 }
             }
         }
@@ -201,7 +201,7 @@ bugs! {
 
 /// The negative control C1, which removes a redundant check. Any violation reported for it is a
 /// false positive.
-pub const HARMLESS: BugInfo = BugInfo {
+pub const HARMLESS_CONTROL: BugInfo = BugInfo {
     bug: Bug::C1,
     what: "a harmless change, not a bug: the store skips a redundant check",
     breaks: "nothing",
@@ -215,9 +215,9 @@ pub const HARMLESS: BugInfo = BugInfo {
 
 impl BugInfo {
     /// Returns the catalogue entry of `bug`.
-    pub fn of(bug: Bug) -> &'static BugInfo {
+    pub fn for_bug(bug: Bug) -> &'static BugInfo {
         BUGS.iter()
-            .chain([&HARMLESS])
+            .chain([&HARMLESS_CONTROL])
             .find(|info| info.bug == bug)
             .expect("every bug stands in the catalogue")
     }
@@ -227,7 +227,7 @@ impl std::str::FromStr for Bug {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Bug, String> {
-        let mut all = BUGS.iter().chain([&HARMLESS]);
+        let mut all = BUGS.iter().chain([&HARMLESS_CONTROL]);
         let known = all.find(|info| info.bug.id().eq_ignore_ascii_case(text));
         known
             .map(|info| info.bug)
@@ -237,21 +237,21 @@ impl std::str::FromStr for Bug {
 
 /// The planted bug that is enabled in a node, if any.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Planted(Option<Bug>);
+pub struct PlantedBug(Option<Bug>);
 
-impl Planted {
+impl PlantedBug {
     /// Enables `bug`, if one is given.
     ///
     /// # Errors
     /// If a bug is requested but this build has no planted bugs.
-    pub fn new(bug: Option<Bug>) -> Result<Planted, String> {
+    pub fn new(bug: Option<Bug>) -> Result<PlantedBug, String> {
         match bug {
             Some(bug) if !COMPILED => Err(format!(
                 "--bug {}: this build has no planted bugs; rebuild with `cargo build --release \
                  --features bugs`",
                 bug.id()
             )),
-            bug => Ok(Planted(bug)),
+            bug => Ok(PlantedBug(bug)),
         }
     }
 
@@ -261,6 +261,10 @@ impl Planted {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{BugStore as Store, HARMLESS_CONTROL as HARMLESS, PlantedBug as Planted};
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -268,15 +272,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bug_stands_once_in_the_catalogue_with_a_source_and_a_fault() {
+    fn every_bug_is_listed_once_with_a_source_and_a_fault() {
         let ids: BTreeSet<&str> = BUGS.iter().map(|info| info.bug.id()).collect();
         assert_eq!(ids.len(), BUGS.len());
         for info in BUGS {
             assert_eq!(info.bug.id().parse(), Ok(info.bug));
             assert!(!info.source.is_empty() && !info.faults.is_empty(), "{}", info.bug.id());
             let letter = match info.bug.store() {
-                Store::Raft => "R",
-                Store::Quorum => "Q",
+                BugStore::Raft => "R",
+                BugStore::Quorum => "Q",
             };
             assert!(info.bug.id().starts_with(letter), "{}", info.bug.id());
         }
@@ -284,13 +288,13 @@ mod tests {
 
     #[test]
     fn a_build_without_bugs_has_none() {
-        assert_eq!(Planted::new(None), Ok(Planted::default()));
-        assert!(BUGS.iter().all(|info| !Planted::default().has(info.bug)));
-        assert_eq!(Planted::new(Some(Bug::R04)).is_ok(), COMPILED);
+        assert_eq!(PlantedBug::new(None), Ok(PlantedBug::default()));
+        assert!(BUGS.iter().all(|info| !PlantedBug::default().has(info.bug)));
+        assert_eq!(PlantedBug::new(Some(Bug::R04)).is_ok(), COMPILED);
     }
 
     #[test]
-    fn names_what_is_not_planted() {
+    fn parse_error_names_the_unknown_bug() {
         assert!("R99".parse::<Bug>().unwrap_err().contains("`R99`"));
         assert_eq!("r04".parse(), Ok(Bug::R04));
     }

@@ -7,25 +7,27 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand};
 
-use crate::bugs::{self, Bug, Planted};
+use crate::bugs::{self, Bug, PlantedBug};
 use crate::driver::{self, DriverConfig};
 use crate::error::NodeError;
-use crate::members::{Members, NodeIndex, Text};
-use crate::quorum::{QuorumConfig, QuorumCore, Reaping, Upkeep, VersionScheme};
-use crate::raft::{RaftConfig, RaftCore, Reads};
+use crate::members::{MemberTable, NodeIndex, SharedStr};
+use crate::quorum::{
+    MaintenanceConfig, QuorumConfig, QuorumCore, TombstonePolicy, VersioningScheme,
+};
+use crate::raft::{RaftConfig, RaftCore, RaftReadMode};
 use crate::ring;
 
 /// Run one node of a built-in store.
 #[derive(Clone, Debug, Args)]
-pub struct NodeCommand {
+pub struct RunNodeCommand {
     /// Which store.
     #[command(subcommand)]
-    pub store: Store,
+    pub store: StoreSubcommand,
 }
 
 /// The stores.
 #[derive(Clone, Debug, Subcommand)]
-pub enum Store {
+pub enum StoreSubcommand {
     /// Run a node of the quorum store (N replicas per key, read quorum R, write quorum W)
     Quorum(QuorumArgs),
     /// Run a node of the Raft store (one replicated log, linearizable operations)
@@ -69,13 +71,13 @@ pub struct NodeArgs {
 
 impl NodeArgs {
     /// Returns the bug selected by `--bug`, after checking that this store and build have it.
-    fn planted(&self, store: bugs::Store) -> Result<Planted, String> {
+    fn planted_bug(&self, store: bugs::BugStore) -> Result<PlantedBug, String> {
         match self.bug {
             Some(bug) if bug.store() != store => Err(format!(
                 "--bug {}: this bug belongs to another store; see `squall list bugs`",
                 bug.id()
             )),
-            bug => Planted::new(bug),
+            bug => PlantedBug::new(bug),
         }
     }
 }
@@ -99,8 +101,8 @@ pub struct QuorumArgs {
     #[arg(long = "no-write-back", action = ArgAction::SetFalse)]
     pub write_back: bool,
     /// How to assign version numbers to writes
-    #[arg(long, value_enum, default_value_t = VersionScheme::Quorum)]
-    pub versions: VersionScheme,
+    #[arg(long, value_enum, default_value_t = VersioningScheme::Quorum)]
+    pub versions: VersioningScheme,
     /// Read the current versions from a majority before each put (requires `--versions hlc`)
     #[arg(long)]
     pub version_read: bool,
@@ -108,16 +110,16 @@ pub struct QuorumArgs {
     #[arg(long)]
     pub digest_reads: bool,
     /// Interval between anti-entropy exchanges with another node, in ms; 0 disables them
-    #[arg(long, value_name = "MS", default_value_t = Upkeep::default().anti_entropy_ms)]
+    #[arg(long, value_name = "MS", default_value_t = MaintenanceConfig::default().anti_entropy_ms)]
     pub anti_entropy_ms: u64,
     /// Disable hinted handoff, which resends writes that a replica did not acknowledge
     #[arg(long = "no-hints", action = ArgAction::SetFalse)]
     pub hints: bool,
     /// When to purge the tombstones of deleted keys
-    #[arg(long, value_enum, value_name = "RULE", default_value_t = Upkeep::default().reaping)]
-    pub reaping: Reaping,
+    #[arg(long, value_enum, value_name = "RULE", default_value_t = MaintenanceConfig::default().reaping)]
+    pub reaping: TombstonePolicy,
     /// Minimum age of a tombstone before it can be purged, in ms
-    #[arg(long, value_name = "MS", default_value_t = Upkeep::default().reap_after_ms)]
+    #[arg(long, value_name = "MS", default_value_t = MaintenanceConfig::default().reap_after_ms)]
     pub reap_after_ms: u64,
     /// Offset to add to the wall clock when versions are based on it, in ms
     #[arg(long, value_name = "MS", default_value_t = 0, allow_negative_numbers = true)]
@@ -154,8 +156,8 @@ pub struct RaftArgs {
     #[arg(long)]
     pub join: bool,
     /// How to serve reads
-    #[arg(long, value_enum, default_value_t = Reads::ReadIndex)]
-    pub reads: Reads,
+    #[arg(long, value_enum, default_value_t = RaftReadMode::ReadIndex)]
+    pub reads: RaftReadMode,
     /// Minimum election timeout, in ms; the maximum is twice this value
     #[arg(long, value_name = "MS", default_value_t = 300)]
     pub election_ms: u64,
@@ -190,16 +192,19 @@ fn parse_domain(text: &str) -> Result<(String, String), String> {
 }
 
 /// Returns the failure domain of each member, in member order; empty if none is given.
-fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, String> {
-    if let Some((stranger, _)) = given.iter().find(|(name, _)| members.index(name).is_none()) {
-        return Err(format!("--domain {stranger}: no member with this name is listed with --peer"));
+fn member_domains(
+    members: &MemberTable,
+    given: &[(String, String)],
+) -> Result<Vec<SharedStr>, String> {
+    if let Some((unknown, _)) = given.iter().find(|(name, _)| members.index(name).is_none()) {
+        return Err(format!("--domain {unknown}: no member with this name is listed with --peer"));
     }
     if given.is_empty() {
         return Ok(Vec::new());
     }
-    let of = |name: &Text| -> Result<Text, String> {
-        let mut own = given.iter().filter(|(member, _)| **member == **name);
-        match (own.next(), own.next()) {
+    let domain_of = |name: &SharedStr| -> Result<SharedStr, String> {
+        let mut matches = given.iter().filter(|(member, _)| **member == **name);
+        match (matches.next(), matches.next()) {
             (Some((_, domain)), None) => Ok(domain.as_str().into()),
             (Some(_), Some(_)) => Err(format!("--domain {name} is given twice")),
             (None, _) => Err(format!(
@@ -208,7 +213,7 @@ fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, S
             )),
         }
     };
-    members.names().iter().map(of).collect()
+    members.names().iter().map(domain_of).collect()
 }
 
 /// Runs a node until SIGTERM or SIGINT. Builds its own Tokio runtime, so it must not be called from
@@ -216,23 +221,23 @@ fn domains(members: &Members, given: &[(String, String)]) -> Result<Vec<Text>, S
 ///
 /// # Errors
 /// [`NodeError`] for invalid options, unusable data or a disk failure.
-pub fn run(command: &NodeCommand) -> Result<(), NodeError> {
+pub fn run(command: &RunNodeCommand) -> Result<(), NodeError> {
     match &command.store {
-        Store::Quorum(args) => {
+        StoreSubcommand::Quorum(args) => {
             let (config, driver_config) = quorum_config(args).map_err(NodeError::Usage)?;
             driver::run(&driver_config, |incarnation| QuorumCore::new(config, incarnation))
         }
-        Store::Raft(args) => {
+        StoreSubcommand::Raft(args) => {
             let (config, driver_config) = raft_config(args).map_err(NodeError::Usage)?;
-            let seed = args.node.seed.unwrap_or_else(number_from_entropy);
+            let seed = args.node.seed.unwrap_or_else(random_u64);
             driver::run(&driver_config, |incarnation| RaftCore::new(config, incarnation, seed))
         }
     }
 }
 
 /// Returns the members listed with `--peer`, and this node's index among them.
-fn members(args: &NodeArgs) -> Result<(Members, NodeIndex), String> {
-    let members = Members::new(args.peers.iter().map(|(name, _)| name.as_str()))?;
+fn members_from_args(args: &NodeArgs) -> Result<(MemberTable, NodeIndex), String> {
+    let members = MemberTable::new(args.peers.iter().map(|(name, _)| name.as_str()))?;
     let me = members
         .index(&args.id)
         .ok_or_else(|| format!("--id {} is not one of the members listed with --peer", args.id))?;
@@ -241,10 +246,10 @@ fn members(args: &NodeArgs) -> Result<(Members, NodeIndex), String> {
 
 fn driver_config(
     args: &NodeArgs,
-    members: Members,
+    members: MemberTable,
     me: NodeIndex,
     layout: u32,
-    planted: Planted,
+    planted: PlantedBug,
 ) -> DriverConfig {
     let addresses: BTreeMap<_, _> = args
         .peers
@@ -268,7 +273,7 @@ fn driver_config(
 
 /// Validates the options of a quorum node and builds the core and driver configurations.
 fn quorum_config(args: &QuorumArgs) -> Result<(QuorumConfig, DriverConfig), String> {
-    let (members, me) = members(&args.node)?;
+    let (members, me) = members_from_args(&args.node)?;
     let config = QuorumConfig {
         members: members.clone(),
         me,
@@ -280,35 +285,36 @@ fn quorum_config(args: &QuorumArgs) -> Result<(QuorumConfig, DriverConfig), Stri
         version_read: args.version_read,
         clock_offset_ms: args.clock_offset_ms,
         digest_reads: args.digest_reads,
-        upkeep: Upkeep {
+        upkeep: MaintenanceConfig {
             anti_entropy_ms: args.anti_entropy_ms,
             hints: args.hints,
             reaping: args.reaping,
             reap_after_ms: args.reap_after_ms,
         },
         vnodes: args.vnodes,
-        domains: domains(&members, &args.domains)?,
+        domains: member_domains(&members, &args.domains)?,
         call_timeout_ms: args.call_timeout_ms,
         op_timeout_ms: args.op_timeout_ms,
-        planted: args.node.planted(bugs::Store::Quorum)?,
+        planted: args.node.planted_bug(bugs::BugStore::Quorum)?,
     };
     config.check()?;
-    let driver_config = driver_config(&args.node, members, me, config.layout(), config.planted);
+    let driver_config =
+        driver_config(&args.node, members, me, config.layout_checksum(), config.planted);
     Ok((config, driver_config))
 }
 
 /// Validates the options of a Raft node and builds the core and driver configurations.
 fn raft_config(args: &RaftArgs) -> Result<(RaftConfig, DriverConfig), String> {
-    let (nodes, me) = members(&args.node)?;
+    let (nodes, me) = members_from_args(&args.node)?;
     let all = || nodes.names().iter().cloned().collect();
-    let named = || args.voters.iter().map(|voter| Text::from(voter.as_str())).collect();
+    let named = || args.voters.iter().map(|voter| SharedStr::from(voter.as_str())).collect();
     let config = RaftConfig {
         me,
         member: args
             .member
             .as_ref()
             .map_or_else(|| nodes.name(me).clone(), |member| member.as_str().into()),
-        birth: number_from_entropy() >> 16,
+        birth: random_u64() >> 16,
         voters: if args.voters.is_empty() { all() } else { named() },
         join: args.join,
         reads: args.reads,
@@ -317,19 +323,24 @@ fn raft_config(args: &RaftArgs) -> Result<(RaftConfig, DriverConfig), String> {
         snapshot_every: args.snapshot_every,
         sessions_max: args.sessions_max,
         op_timeout_ms: args.op_timeout_ms,
-        planted: args.node.planted(bugs::Store::Raft)?,
+        planted: args.node.planted_bug(bugs::BugStore::Raft)?,
         nodes: nodes.clone(),
     };
     config.check()?;
-    let driver_config = driver_config(&args.node, nodes, me, config.layout(), config.planted);
+    let driver_config =
+        driver_config(&args.node, nodes, me, config.layout_checksum(), config.planted);
     Ok((config, driver_config))
 }
 
 /// Returns a random number, using the OS-seeded keys of std's hasher. It must not depend on
 /// `--seed`: two data directories that a member creates with the same options must differ.
-fn number_from_entropy() -> u64 {
+fn random_u64() -> u64 {
     RandomState::new().build_hasher().finish()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{RunNodeCommand as NodeCommand, StoreSubcommand as Store};
 
 #[cfg(test)]
 mod tests {
@@ -339,16 +350,16 @@ mod tests {
 
     #[derive(Parser)]
     #[command(name = "squall-node")]
-    struct Program {
+    struct TestCli {
         #[command(flatten)]
-        command: NodeCommand,
+        command: RunNodeCommand,
     }
 
-    fn parse(options: &str) -> Result<(QuorumConfig, DriverConfig), String> {
+    fn parse_quorum_options(options: &str) -> Result<(QuorumConfig, DriverConfig), String> {
         let fixed = "squall-node quorum --id n2 --listen 127.0.0.1:2 --peer n2=127.0.0.1:2 --peer n1=127.0.0.1:1 --data d --trace t";
-        let words = fixed.split(' ').chain(options.split_whitespace());
-        let program = Program::try_parse_from(words).map_err(|error| error.to_string())?;
-        let Store::Quorum(args) = &program.command.store else {
+        let argv = fixed.split(' ').chain(options.split_whitespace());
+        let program = TestCli::try_parse_from(argv).map_err(|error| error.to_string())?;
+        let StoreSubcommand::Quorum(args) = &program.command.store else {
             panic!("a quorum node was asked for");
         };
         quorum_config(args)
@@ -356,54 +367,63 @@ mod tests {
 
     #[test]
     fn options_reach_the_core() {
-        let (config, driver_config) =
-            parse("--n 2 --r 1 --w 2 --no-write-back --versions wall-clock --clock-offset-ms -5")
-                .unwrap();
+        let (config, driver_config) = parse_quorum_options(
+            "--n 2 --r 1 --w 2 --no-write-back --versions wall-clock --clock-offset-ms -5",
+        )
+        .unwrap();
         assert_eq!((config.n, config.r, config.w, config.write_back), (2, 1, 2, false));
-        assert_eq!((config.versions, config.clock_offset_ms), (VersionScheme::WallClock, -5));
+        assert_eq!((config.versions, config.clock_offset_ms), (VersioningScheme::WallClock, -5));
         assert_eq!(config.members.name(config.me).as_ref(), "n2");
         assert_eq!(
             driver_config.peers,
             [(crate::members::NodeIndex(0), "127.0.0.1:1".parse().unwrap())]
         );
-        let plain = parse("--n 2").unwrap().0;
-        assert!(plain.write_back && !plain.digest_reads && !plain.version_read);
-        assert_eq!(plain.upkeep, Upkeep::default());
-        let spread = parse("--n 2 --domain n2=b --domain n1=a").unwrap().0;
+        let defaults = parse_quorum_options("--n 2").unwrap().0;
+        assert!(defaults.write_back && !defaults.digest_reads && !defaults.version_read);
+        assert_eq!(defaults.upkeep, MaintenanceConfig::default());
+        let spread = parse_quorum_options("--n 2 --domain n2=b --domain n1=a").unwrap().0;
         assert_eq!(spread.domains.iter().map(AsRef::as_ref).collect::<Vec<&str>>(), ["a", "b"]);
         let all = "--n 2 --versions hlc --version-read --digest-reads --anti-entropy-ms 0 --no-hints --reaping grace --reap-after-ms 7";
-        let all = parse(all).unwrap().0;
+        let all = parse_quorum_options(all).unwrap().0;
         assert!(all.version_read && all.digest_reads);
-        let expected =
-            Upkeep { anti_entropy_ms: 0, hints: false, reaping: Reaping::Grace, reap_after_ms: 7 };
+        let expected = MaintenanceConfig {
+            anti_entropy_ms: 0,
+            hints: false,
+            reaping: TombstonePolicy::Grace,
+            reap_after_ms: 7,
+        };
         assert_eq!(all.upkeep, expected);
     }
 
     #[test]
-    fn what_does_not_fit_is_named() {
+    fn errors_name_the_invalid_option() {
         assert!(
-            parse("").unwrap_err().contains("--n 3 is not between 1 and the number of members, 2")
+            parse_quorum_options("")
+                .unwrap_err()
+                .contains("--n 3 is not between 1 and the number of members, 2")
         );
-        assert!(parse("--n 2 --peer n3").unwrap_err().contains("NAME=IP:PORT"));
+        assert!(parse_quorum_options("--n 2 --peer n3").unwrap_err().contains("NAME=IP:PORT"));
         assert!(
-            parse("--n 2 --peer n3=host:x")
+            parse_quorum_options("--n 2 --peer n3=host:x")
                 .unwrap_err()
                 .contains("`host:x` is not an IP address and a port")
         );
         assert!(
-            parse("--n 2 --versions lamport")
+            parse_quorum_options("--n 2 --versions lamport")
                 .unwrap_err()
                 .contains("quorum, wall-clock, coordinator-local, hlc, vector")
         );
-        assert!(parse("--n 2 --domain n1=a").unwrap_err().contains("n2 has no --domain"));
         assert!(
-            parse("--n 2 --domain n1=a --domain n2=a --domain n1=b")
+            parse_quorum_options("--n 2 --domain n1=a").unwrap_err().contains("n2 has no --domain")
+        );
+        assert!(
+            parse_quorum_options("--n 2 --domain n1=a --domain n2=a --domain n1=b")
                 .unwrap_err()
                 .contains("n1 is given twice")
         );
-        assert!(parse("--n 2 --domain n9=a").unwrap_err().contains("--domain n9"));
-        assert!(parse("--n 2 --domain n1").unwrap_err().contains("NAME=DOMAIN"));
-        assert!(parse("--n 2 --version-read").unwrap_err().contains(
+        assert!(parse_quorum_options("--n 2 --domain n9=a").unwrap_err().contains("--domain n9"));
+        assert!(parse_quorum_options("--n 2 --domain n1").unwrap_err().contains("NAME=DOMAIN"));
+        assert!(parse_quorum_options("--n 2 --version-read").unwrap_err().contains(
             "works only with --versions \
             hlc"
         ));
@@ -414,9 +434,9 @@ mod tests {
         let fixed = "squall-node raft --id n2 --listen 127.0.0.1:2 --peer n2=127.0.0.1:2 --peer n1=127.0.0.1:1 --data d --trace t";
         let parse = |options: &str| {
             let program =
-                Program::try_parse_from(fixed.split(' ').chain(options.split_whitespace()))
+                TestCli::try_parse_from(fixed.split(' ').chain(options.split_whitespace()))
                     .unwrap();
-            let Store::Raft(args) = &program.command.store else {
+            let StoreSubcommand::Raft(args) = &program.command.store else {
                 panic!("a Raft node was asked for");
             };
             raft_config(args).map(|(config, _)| config)
@@ -424,7 +444,7 @@ mod tests {
         let config = parse("").unwrap();
         assert_eq!(
             (config.member.as_ref(), config.voters.len(), config.reads),
-            ("n2", 2, Reads::ReadIndex)
+            ("n2", 2, RaftReadMode::ReadIndex)
         );
         let config =
             parse("--voters n1 --join --member n2.2 --reads lease --snapshot-every 7").unwrap();
@@ -436,8 +456,8 @@ mod tests {
     }
 
     #[test]
-    fn the_help_says_what_every_option_is() {
-        let mut command = <Program as clap::CommandFactory>::command().term_width(100);
+    fn the_help_describes_every_option() {
+        let mut command = <TestCli as clap::CommandFactory>::command().term_width(100);
         let quorum = command.find_subcommand_mut("quorum").unwrap();
         insta::assert_snapshot!(quorum.render_help());
         let raft = command.find_subcommand_mut("raft").unwrap();

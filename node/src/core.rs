@@ -5,7 +5,7 @@
 //! and get the same decisions as the real driver.
 //!
 //! **A driver guarantees the following.**
-//! 1. `load` receives every log record in order. `Event::Start` then arrives once, before any other
+//! 1. `load` receives every log record in order. `CoreEvent::Start` then arrives once, before any other
 //!    event.
 //! 2. Effects are executed in order. Trace events are written before any later `Send` or `Reply`
 //!    leaves the node.
@@ -14,16 +14,16 @@
 //!    but not yet reported durable.
 //! 4. A message may be lost, duplicated, delayed or reordered, and may reach a later incarnation of
 //!    its receiver. It is never altered, and `from` is correct.
-//! 5. `Event::Wake` arrives at or soon after `wake_at_ns`. Early and spurious wakes are allowed.
+//! 5. `CoreEvent::Wake` arrives at or soon after `wake_at_ns`. Early and spurious wakes are allowed.
 
-use crate::members::{NodeIndex, Text};
-use crate::message::{Outcome, PeerMessage, RequestBody, RequestHeader};
-use crate::status::Standing;
-use crate::trace::TraceEvent;
+use crate::members::{NodeIndex, SharedStr};
+use crate::message::{PeerMessage, ReplyBody, RequestBody, RequestFrameHeader};
+use crate::status::RaftStatus;
+use crate::trace::NodeTraceEvent;
 
 /// The monotonic and wall-clock time at which a core is stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Now {
+pub struct StepTime {
     /// CLOCK_MONOTONIC in nanoseconds; used for deadlines.
     pub mono_ns: u64,
     /// CLOCK_REALTIME in nanoseconds since the Unix epoch; used only for clock-based versions.
@@ -41,7 +41,7 @@ pub struct ClientRef {
 
 /// An input to a core's state machine.
 #[derive(Clone, Debug)]
-pub enum Event<M> {
+pub enum CoreEvent<M> {
     /// The log is loaded and the incarnation number is durable, so the core can start serving.
     Start {
         /// Offset of the monotonic clock in the node's time namespace, in ns; for the trace.
@@ -52,7 +52,7 @@ pub enum Event<M> {
         /// The destination of the reply.
         client: ClientRef,
         /// The request's deadline, client ID and sequence number.
-        header: RequestHeader,
+        header: RequestFrameHeader,
         /// The requested operation. The driver handles `status` and `hello` itself.
         body: RequestBody,
     },
@@ -79,7 +79,7 @@ pub enum Event<M> {
 
 /// An action that a core asks its driver to perform.
 #[derive(Clone, Debug)]
-pub enum Effect<M> {
+pub enum CoreEffect<M> {
     /// Appends a record to the log. Records are numbered in order, starting at 1.
     Append {
         /// The non-empty record, which is opaque to the driver.
@@ -104,10 +104,10 @@ pub enum Effect<M> {
         /// The request being answered.
         client: ClientRef,
         /// The result of the request.
-        outcome: Outcome,
+        outcome: ReplyBody,
     },
     /// Writes an event to the trace.
-    Trace(TraceEvent),
+    Trace(NodeTraceEvent),
     /// Stops the node, which must no longer take part in the cluster.
     Stop {
         /// A message for the operator, with the cause and the fix.
@@ -117,7 +117,7 @@ pub enum Effect<M> {
 
 /// The incarnation and Lamport timestamp that, with the sender's name, uniquely identify a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct FrameStamp {
     /// The sender's incarnation number.
     pub incarnation: u64,
     /// The frame's Lamport timestamp.
@@ -134,7 +134,7 @@ pub struct CoreHealth {
 }
 
 /// One node's share of a store's protocol, as a sans-IO state machine.
-pub trait Core {
+pub trait StoreCore {
     /// The message type that nodes of this store exchange.
     type Message: PeerMessage;
 
@@ -147,9 +147,9 @@ pub trait Core {
     /// Handles one event and appends the resulting effects to `effects`.
     fn step(
         &mut self,
-        now: Now,
-        event: Event<Self::Message>,
-        effects: &mut Vec<Effect<Self::Message>>,
+        now: StepTime,
+        event: CoreEvent<Self::Message>,
+        effects: &mut Vec<CoreEffect<Self::Message>>,
     );
 
     /// Returns the monotonic time, in ns, at which the core next needs a wake event.
@@ -159,17 +159,22 @@ pub trait Core {
     fn health(&self) -> CoreHealth;
 
     /// Returns the node's role in its cluster for the `status` response, if the store has roles.
-    fn standing(&self) -> Option<Standing> {
+    fn standing(&self) -> Option<RaftStatus> {
         None
     }
 
     /// Returns the node's configured failure domain for the `status` response.
-    fn domain(&self) -> Option<Text> {
+    fn domain(&self) -> Option<SharedStr> {
         None
     }
 
     /// Returns the trace event, if any, to write just before `message` is sent.
-    fn sent(&self, to: NodeIndex, message: &Self::Message, stamp: Stamp) -> Option<TraceEvent> {
+    fn sent(
+        &self,
+        to: NodeIndex,
+        message: &Self::Message,
+        stamp: FrameStamp,
+    ) -> Option<NodeTraceEvent> {
         let _ = (to, message, stamp);
         None
     }
@@ -179,9 +184,16 @@ pub trait Core {
         &self,
         from: NodeIndex,
         message: &Self::Message,
-        stamp: Stamp,
-    ) -> Option<TraceEvent> {
+        stamp: FrameStamp,
+    ) -> Option<NodeTraceEvent> {
         let _ = (from, message, stamp);
         None
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CoreEffect as Effect, CoreEvent as Event, FrameStamp as Stamp, StepTime as Now,
+    StoreCore as Core,
+};

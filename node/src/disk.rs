@@ -38,7 +38,7 @@ pub fn create_directory(directory: &Path) -> io::Result<()> {
 /// # Errors
 /// If any of the four steps fails.
 pub fn replace_file(directory: &Path, name: &str, content: &[u8]) -> io::Result<()> {
-    rename_over(directory, name, content)?;
+    replace_file_without_dir_sync(directory, name, content)?;
     sync_directory(directory)
 }
 
@@ -47,7 +47,11 @@ pub fn replace_file(directory: &Path, name: &str, content: &[u8]) -> io::Result<
 ///
 /// # Errors
 /// If the write, fsync or rename fails.
-pub(crate) fn rename_over(directory: &Path, name: &str, content: &[u8]) -> io::Result<()> {
+pub(crate) fn replace_file_without_dir_sync(
+    directory: &Path,
+    name: &str,
+    content: &[u8],
+) -> io::Result<()> {
     let temporary = directory.join(format!("{name}.new"));
     let mut file = File::create(&temporary)?;
     file.write_all(content)?;

@@ -36,17 +36,17 @@ pub enum FrameError {
 
 /// Splits a byte stream into frame payloads.
 #[derive(Debug)]
-pub struct Decoder {
+pub struct FrameDecoder {
     buffer: Vec<u8>,
     /// Offset of the first byte in `buffer` that has not been consumed.
     start: usize,
     bound: usize,
 }
 
-impl Decoder {
+impl FrameDecoder {
     /// Creates a decoder that accepts payloads of 1 to `bound` bytes.
-    pub fn new(bound: usize) -> Decoder {
-        Decoder { buffer: Vec::new(), start: 0, bound }
+    pub fn new(bound: usize) -> FrameDecoder {
+        FrameDecoder { buffer: Vec::new(), start: 0, bound }
     }
 
     /// Changes the payload limit; used when a connection turns out to be a peer link.
@@ -56,7 +56,7 @@ impl Decoder {
 
     /// Returns the buffer to which received bytes must be appended. Discards consumed bytes first,
     /// so the buffer never holds more than one partial frame and one read.
-    pub fn space(&mut self) -> &mut Vec<u8> {
+    pub fn input_buffer(&mut self) -> &mut Vec<u8> {
         if self.start > 0 {
             self.buffer.drain(..self.start);
             self.start = 0;
@@ -115,11 +115,15 @@ pub fn encode<E>(
     Ok(())
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::FrameDecoder as Decoder;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn framed(payloads: &[&[u8]]) -> Vec<u8> {
+    fn encode_frames(payloads: &[&[u8]]) -> Vec<u8> {
         let mut bytes = Vec::new();
         for payload in payloads {
             bytes.extend_from_slice(&u32::try_from(payload.len()).unwrap().to_be_bytes());
@@ -128,7 +132,7 @@ mod tests {
         bytes
     }
 
-    fn drain(decoder: &mut Decoder, into: &mut Vec<Vec<u8>>) {
+    fn drain(decoder: &mut FrameDecoder, into: &mut Vec<Vec<u8>>) {
         while let Some(payload) = decoder.next_payload().unwrap() {
             into.push(payload.to_vec());
         }
@@ -137,11 +141,11 @@ mod tests {
     #[test]
     fn finds_the_same_payloads_wherever_the_bytes_are_split() {
         let payloads: &[&[u8]] = &[b"a", b"{\"v\":1}", &[0, 0, 0, 9]];
-        let bytes = framed(payloads);
+        let bytes = encode_frames(payloads);
         for cut in 0..=bytes.len() {
-            let (mut decoder, mut found) = (Decoder::new(64), Vec::new());
+            let (mut decoder, mut found) = (FrameDecoder::new(64), Vec::new());
             for part in [&bytes[..cut], &bytes[cut..]] {
-                decoder.space().extend_from_slice(part);
+                decoder.input_buffer().extend_from_slice(part);
                 drain(&mut decoder, &mut found);
             }
             assert_eq!(found, payloads, "cut at {cut}");
@@ -151,9 +155,9 @@ mod tests {
 
     #[test]
     fn finds_payloads_that_arrive_byte_by_byte() {
-        let (mut decoder, mut found) = (Decoder::new(64), Vec::new());
-        for byte in framed(&[b"hello", b"world"]) {
-            decoder.space().push(byte);
+        let (mut decoder, mut found) = (FrameDecoder::new(64), Vec::new());
+        for byte in encode_frames(&[b"hello", b"world"]) {
+            decoder.input_buffer().push(byte);
             drain(&mut decoder, &mut found);
         }
         assert_eq!(found, [b"hello", b"world"]);
@@ -161,15 +165,15 @@ mod tests {
 
     #[test]
     fn refuses_an_empty_frame() {
-        let mut decoder = Decoder::new(64);
-        decoder.space().extend_from_slice(&[0, 0, 0, 0, b'x']);
+        let mut decoder = FrameDecoder::new(64);
+        decoder.input_buffer().extend_from_slice(&[0, 0, 0, 0, b'x']);
         assert_eq!(decoder.next_payload(), Err(FrameError::Empty));
     }
 
     #[test]
     fn refuses_a_length_past_the_bound_before_the_payload_arrives() {
-        let mut decoder = Decoder::new(64);
-        decoder.space().extend_from_slice(&65_u32.to_be_bytes());
+        let mut decoder = FrameDecoder::new(64);
+        decoder.input_buffer().extend_from_slice(&65_u32.to_be_bytes());
         assert_eq!(decoder.next_payload(), Err(FrameError::TooLarge { length: 65, bound: 64 }));
         decoder.set_bound(65);
         assert_eq!(decoder.next_payload(), Ok(None));
@@ -177,8 +181,8 @@ mod tests {
 
     #[test]
     fn refuses_garbage_that_reads_as_a_huge_length() {
-        let mut decoder = Decoder::new(PAYLOAD_BYTES_MAX);
-        decoder.space().extend_from_slice(b"GET / HTTP/1.1\r\n\r\n");
+        let mut decoder = FrameDecoder::new(PAYLOAD_BYTES_MAX);
+        decoder.input_buffer().extend_from_slice(b"GET / HTTP/1.1\r\n\r\n");
         assert!(matches!(decoder.next_payload(), Err(FrameError::TooLarge { .. })));
     }
 
@@ -193,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_encoded_has_the_length_in_front() {
+    fn encode_writes_a_length_prefix() {
         let mut buffer = Vec::new();
         encode::<()>(&mut buffer, |buffer| {
             buffer.extend_from_slice(b"abc");

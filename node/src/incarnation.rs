@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::disk;
 
-const FILE: &str = "incarnation";
+const FILE_NAME: &str = "incarnation";
 
 /// The reason why the incarnation number could not be advanced.
 #[derive(Debug, Error)]
@@ -51,12 +51,12 @@ pub enum IncarnationError {
 /// # Errors
 /// [`IncarnationError`], after which the node must not serve.
 pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> {
-    let path = directory.join(FILE);
+    let path = directory.join(FILE_NAME);
     let io_error = |source| IncarnationError::Io { path: path.clone(), source };
     let previous = match fs::read(&path) {
-        Ok(content) => parse(&content).ok_or_else(|| IncarnationError::Damaged {
+        Ok(content) => parse_incarnation(&content).ok_or_else(|| IncarnationError::Damaged {
             path: path.clone(),
-            content: shown(&content),
+            content: escape_and_truncate(&content),
         })?,
         Err(error) if error.kind() == io::ErrorKind::NotFound && has_data => {
             return Err(IncarnationError::Missing { path });
@@ -65,18 +65,18 @@ pub fn begin(directory: &Path, has_data: bool) -> Result<u64, IncarnationError> 
         Err(error) => return Err(io_error(error)),
     };
     let next = previous + 1;
-    disk::replace_file(directory, FILE, format!("{next}\n").as_bytes()).map_err(io_error)?;
+    disk::replace_file(directory, FILE_NAME, format!("{next}\n").as_bytes()).map_err(io_error)?;
     Ok(next)
 }
 
 /// Parses the incarnation file, whose final newline proves that it is complete. The upper bound
 /// keeps `previous + 1` and the Lamport clock from overflowing.
-fn parse(content: &[u8]) -> Option<u64> {
+fn parse_incarnation(content: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(content).ok()?.strip_suffix('\n')?;
     digits.parse().ok().filter(|number| (1..u64::from(u32::MAX)).contains(number))
 }
 
-fn shown(content: &[u8]) -> String {
+fn escape_and_truncate(content: &[u8]) -> String {
     content.escape_ascii().map(char::from).take(40).collect()
 }
 
@@ -85,28 +85,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_life_has_the_next_number() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(begin(folder.path(), false).unwrap(), 1);
-        assert_eq!(begin(folder.path(), true).unwrap(), 2);
-        assert_eq!(begin(folder.path(), true).unwrap(), 3);
+    fn every_start_increments_the_incarnation() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(begin(dir.path(), false).unwrap(), 1);
+        assert_eq!(begin(dir.path(), true).unwrap(), 2);
+        assert_eq!(begin(dir.path(), true).unwrap(), 3);
     }
 
     #[test]
     fn a_crash_before_the_rename_changes_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        begin(folder.path(), false).unwrap();
-        fs::write(folder.path().join("incarnation.new"), b"9").unwrap();
-        assert_eq!(begin(folder.path(), true).unwrap(), 2);
+        let dir = tempfile::tempdir().unwrap();
+        begin(dir.path(), false).unwrap();
+        fs::write(dir.path().join("incarnation.new"), b"9").unwrap();
+        assert_eq!(begin(dir.path(), true).unwrap(), 2);
     }
 
     #[test]
     fn refuses_a_damaged_file() {
         for content in [&b""[..], b"3", b"-1\n", b"0\n", b"\xff\n", b"99999999999999999999\n"] {
-            let folder = tempfile::tempdir().unwrap();
-            fs::write(folder.path().join(FILE), content).unwrap();
+            let dir = tempfile::tempdir().unwrap();
+            fs::write(dir.path().join(FILE_NAME), content).unwrap();
             assert!(
-                matches!(begin(folder.path(), true), Err(IncarnationError::Damaged { .. })),
+                matches!(begin(dir.path(), true), Err(IncarnationError::Damaged { .. })),
                 "{content:?} was accepted"
             );
         }
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn refuses_to_start_again_at_one_when_data_exist() {
-        let folder = tempfile::tempdir().unwrap();
-        assert!(matches!(begin(folder.path(), true), Err(IncarnationError::Missing { .. })));
+        let dir = tempfile::tempdir().unwrap();
+        assert!(matches!(begin(dir.path(), true), Err(IncarnationError::Missing { .. })));
     }
 }

@@ -17,14 +17,14 @@ const STAMP_MAX: u64 = 1 << 53;
 
 /// A node's Lamport clock.
 #[derive(Clone, Debug)]
-pub struct Lamport {
+pub struct LamportClock {
     now: u64,
 }
 
-impl Lamport {
+impl LamportClock {
     /// Creates a clock that begins at `start * 2^32`, for the cluster's `start`-th node start.
-    pub fn of_start(start: u64) -> Lamport {
-        Lamport { now: start.saturating_mul(1 << 32).min(STAMP_MAX) }
+    pub fn from_start_count(start: u64) -> LamportClock {
+        LamportClock { now: start.saturating_mul(1 << 32).min(STAMP_MAX) }
     }
 
     /// Advances the clock and returns the timestamp for the next frame or trace event.
@@ -46,22 +46,26 @@ impl Lamport {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::LamportClock as Lamport;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn stamps_grow_past_everything_seen_and_past_an_earlier_life() {
-        let mut clock = Lamport::of_start(1);
+    fn timestamps_exceed_observed_ones_and_those_of_earlier_incarnations() {
+        let mut clock = LamportClock::from_start_count(1);
         let first = clock.tick();
         clock.observe(first + 1000);
         assert!(clock.tick() > first + 1000);
-        assert!(Lamport::of_start(2).tick() > clock.now());
+        assert!(LamportClock::from_start_count(2).tick() > clock.now());
     }
 
     #[test]
-    fn does_not_believe_a_hostile_stamp() {
-        let mut clock = Lamport::of_start(1);
+    fn ignores_an_implausibly_high_timestamp() {
+        let mut clock = LamportClock::from_start_count(1);
         clock.observe(u64::MAX);
         assert_eq!(clock.tick(), (1 << 32) + 1);
     }

@@ -12,7 +12,7 @@
 //! assert_eq!(homes, Ring::new(&members, 64).homes("cart", 3));
 //! ```
 //!
-//! Each store is a sans-IO core ([`core::Core`]): a pure state machine,
+//! Each store is a sans-IO core ([`core::StoreCore`]): a pure state machine,
 //! `step(now, event) -> effects`, without sockets, files, clocks or randomness. One [`driver`]
 //! provides those for every core. The simulator drives the same cores, thousands in one thread, and
 //! can repeat a run exactly. Async code that awaits replies and fsyncs would be easier to read, but
@@ -40,6 +40,7 @@
 
 pub mod bugs;
 pub mod cli;
+mod compat;
 pub mod core;
 pub mod disk;
 pub mod driver;

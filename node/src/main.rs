@@ -4,18 +4,18 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
-use squall_node::cli::{self, NodeCommand};
+use squall_node::cli::{self, RunNodeCommand};
 
 /// A node of Squall's own stores.
 #[derive(Parser)]
 #[command(name = "squall-node", version)]
-struct Program {
+struct NodeCli {
     #[command(flatten)]
-    command: NodeCommand,
+    command: RunNodeCommand,
 }
 
 fn main() -> ExitCode {
-    let program = Program::parse();
+    let program = NodeCli::parse();
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())

@@ -10,9 +10,12 @@ mod client;
 mod peer;
 mod transaction;
 
-pub use client::{Outcome, Reply, ReplyHeader, Request, RequestBody, RequestHeader, SiblingSeen};
-pub use peer::{Greeting, PeerBody, PeerFrame, PeerHeader, PeerMessage};
-pub use transaction::Part;
+pub use client::{
+    ReplyBody, ReplyFrame, ReplyFrameHeader, RequestBody, RequestFrame, RequestFrameHeader,
+    SiblingValue,
+};
+pub use peer::{PeerBody, PeerFrame, PeerGreeting, PeerHeader, PeerMessage};
+pub use transaction::TransactionPart;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,9 +28,17 @@ pub const FORMAT_VERSION_READ_MAX: u32 = 2;
 
 /// A message body without fields: `{}`. Fields added by a later version are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Empty {}
+pub struct EmptyBody {}
 
 /// Whether this node understands messages of format version `v`.
 pub fn is_readable(v: u32) -> bool {
     (1..=FORMAT_VERSION_READ_MAX).contains(&v)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    EmptyBody as Empty, PeerGreeting as Greeting, ReplyBody as Outcome, ReplyFrame as Reply,
+    ReplyFrameHeader as ReplyHeader, RequestFrame as Request, RequestFrameHeader as RequestHeader,
+    SiblingValue as SiblingSeen, TransactionPart as Part,
+};

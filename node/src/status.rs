@@ -3,15 +3,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::Text;
+use crate::members::SharedStr;
 
 /// A node's response to a `status` request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Status {
+pub struct NodeStatusReport {
     /// True once the log is replayed, the incarnation is durable and requests are served.
     pub ready: bool,
     /// Name of the node.
-    pub node: Text,
+    pub node: SharedStr,
     /// The node's incarnation, from 1.
     pub incarnation: u64,
     /// Number of accepted operations that are not yet answered.
@@ -37,23 +37,23 @@ pub struct Status {
     pub lamport: u64,
     /// The node's failure domain, if configured (quorum store only).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub domain: Option<Text>,
+    pub domain: Option<SharedStr>,
     /// The node's Raft state (Raft store only).
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    pub standing: Option<Standing>,
+    pub standing: Option<RaftStatus>,
 }
 
 /// The Raft part of a status report: role, term, log indexes and configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct RaftStatus {
     /// This node's member ID.
-    pub member: Text,
+    pub member: SharedStr,
     /// `follower`, `pre-candidate`, `candidate`, `leader` or `learner`.
-    pub role: Text,
+    pub role: SharedStr,
     /// The current term.
     pub term: u64,
     /// The leader of the current term, if known.
-    pub leader: Option<Text>,
+    pub leader: Option<SharedStr>,
     /// The commit index.
     pub commit: u64,
     /// Index of the last entry applied to the state machine.
@@ -66,10 +66,14 @@ pub struct Standing {
     /// Index of the last entry that the latest snapshot covers.
     pub snapshot: u64,
     /// Voting members in the latest configuration.
-    pub voters: Vec<Text>,
+    pub voters: Vec<SharedStr>,
     /// Non-voting members, which only receive entries.
-    pub learners: Vec<Text>,
+    pub learners: Vec<SharedStr>,
     /// Whether the latest configuration is joint or uncommitted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub changing: bool,
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{NodeStatusReport as Status, RaftStatus as Standing};

@@ -7,15 +7,15 @@
 
 mod raft;
 
-pub use raft::{Hash64, Origin, Place, RaftEvent};
+pub use raft::{CommandOrigin, Hash64, LogPosition, RaftNodeEvent};
 
 use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::members::Text;
-use crate::vector::Vector;
-use crate::version::Version;
+use crate::members::SharedStr;
+use crate::vector::VersionVector;
+use crate::version::ValueVersion;
 
 /// Longest value that is traced verbatim. Longer values are traced as a checksum.
 const VALUE_ID_BYTES_MAX: usize = 64;
@@ -23,7 +23,7 @@ const VALUE_ID_BYTES_MAX: usize = 64;
 /// An event in a node's trace. Each `op` field has the form `<node>/<incarnation>/<number>`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum TraceEvent {
+pub enum NodeTraceEvent {
     /// A quorum node begins to serve.
     Start {
         /// Replicas per key.
@@ -41,23 +41,23 @@ pub enum TraceEvent {
         /// Maximum time between anti-entropy rounds for a pair of replicas; 0 if disabled.
         anti_entropy_ms: u64,
         /// All members, sorted.
-        members: Vec<Text>,
+        members: Vec<SharedStr>,
         /// The time namespace's monotonic clock offset. Subtract it from every `mono_ns`.
         mono_offset_ns: i64,
     },
     /// The coordinator assigned a version to a value, before contacting any replica with it.
     Assign {
         /// The operation ID.
-        op: Text,
+        op: SharedStr,
         /// The key being written.
-        key: Text,
+        key: SharedStr,
         /// The assigned version.
-        version: Version,
+        version: ValueVersion,
         /// Identifies the value; see [`value_id`].
-        value_id: Text,
+        value_id: SharedStr,
         /// In the `vector` scheme, the writes that this write supersedes, plus itself.
-        #[serde(skip_serializing_if = "Vector::is_empty")]
-        vector: Vector,
+        #[serde(skip_serializing_if = "VersionVector::is_empty")]
+        vector: VersionVector,
         /// Arrival time of the request, on this node's monotonic clock.
         #[serde(skip_serializing_if = "Option::is_none")]
         begun_ns: Option<u64>,
@@ -65,11 +65,11 @@ pub enum TraceEvent {
     /// A replica stored a version durably and serves it from now on.
     Put {
         /// The stored key.
-        key: Text,
+        key: SharedStr,
         /// The stored version.
-        version: Version,
+        version: ValueVersion,
         /// Identifies the value; see [`value_id`].
-        value_id: Text,
+        value_id: SharedStr,
         /// Always true, because the event is written after the fsync returns.
         durable: bool,
         /// True if a restarted replica found the version in its log. The previous incarnation may
@@ -77,15 +77,15 @@ pub enum TraceEvent {
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
         /// The write's version vector, as in `Assign`.
-        #[serde(skip_serializing_if = "Vector::is_empty")]
-        vector: Vector,
+        #[serde(skip_serializing_if = "VersionVector::is_empty")]
+        vector: VersionVector,
     },
     /// A replica durably removed a tombstone and stores nothing for the key.
     Reap {
         /// The deleted key.
-        key: Text,
+        key: SharedStr,
         /// The tombstone's version.
-        version: Version,
+        version: ValueVersion,
         /// True if a restarted replica found the removal in its log. The event precedes later puts.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
@@ -94,47 +94,47 @@ pub enum TraceEvent {
     /// Gets cannot read hints.
     HintStore {
         /// The home replica that the hint is for.
-        to: Text,
+        to: SharedStr,
         /// The key of the hinted write.
-        key: Text,
+        key: SharedStr,
         /// The version of the hinted write.
-        version: Version,
+        version: ValueVersion,
     },
     /// A coordinator sends stored hints to their home replica (hinted handoff).
     HintSend {
         /// The receiving home replica.
-        to: Text,
+        to: SharedStr,
         /// The key of the hinted writes.
-        key: Text,
+        key: SharedStr,
         /// The newest version sent.
-        version: Version,
+        version: ValueVersion,
     },
     /// Anti-entropy repaired a key: another home replica durably stored the versions it lacked.
     Repair {
         /// The repaired replica.
-        to: Text,
+        to: SharedStr,
         /// The repaired key.
-        key: Text,
+        key: SharedStr,
         /// The newest version that the replica lacked.
-        version: Version,
+        version: ValueVersion,
     },
     /// A get collected its read quorum.
     Get {
         /// The operation ID.
-        op: Text,
+        op: SharedStr,
         /// The key being read.
-        key: Text,
+        key: SharedStr,
         /// R replies, in order of arrival.
-        replies: Vec<ReplySeen>,
+        replies: Vec<TracedReply>,
     },
     /// A get decided whether to write back the newest version before it returns.
     WriteBack {
         /// The operation ID.
-        op: Text,
+        op: SharedStr,
         /// The key being read.
-        key: Text,
+        key: SharedStr,
         /// The newest version among the replies.
-        version: Version,
+        version: ValueVersion,
         /// True if too few replies carried that version.
         needed: bool,
         /// Number of replies that carried that version.
@@ -143,38 +143,38 @@ pub enum TraceEvent {
     /// The coordinator answers an operation.
     Done {
         /// The operation ID.
-        op: Text,
+        op: SharedStr,
         /// `put`, `delete` or `get`.
         f: &'static str,
         /// The operation's key.
-        key: Text,
+        key: SharedStr,
         /// `ok`, `failed` or `unknown`.
         outcome: &'static str,
         /// The version written or returned.
-        version: Option<Version>,
+        version: Option<ValueVersion>,
         /// Replicas known to hold that version, or a newer one, durably.
-        acks: Vec<Text>,
+        acks: Vec<SharedStr>,
     },
     /// An event of a Raft node, which serialises its own `kind` tag.
     #[serde(untagged)]
-    Raft(RaftEvent),
+    Raft(RaftNodeEvent),
 }
 
 /// One replica's reply in the read quorum of a get.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
-pub struct ReplySeen {
+pub struct TracedReply {
     /// The replica's name.
-    pub node: Text,
+    pub node: SharedStr,
     /// The replica's newest version; `None` if it stores nothing for the key.
-    pub version: Option<Version>,
+    pub version: Option<ValueVersion>,
     /// The replica's other concurrent versions, in the `vector` scheme.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub siblings: Vec<Version>,
+    pub siblings: Vec<ValueVersion>,
 }
 
 /// Returns a short identifier for a value: the value itself up to 64 bytes, otherwise `crc32:` and
 /// eight hex digits. A tombstone is `(deleted)`.
-pub fn value_id(value: Option<&Text>) -> Text {
+pub fn value_id(value: Option<&SharedStr>) -> SharedStr {
     let Some(value) = value else { return "(deleted)".into() };
     if value.len() <= VALUE_ID_BYTES_MAX {
         return value.clone();
@@ -183,36 +183,36 @@ pub fn value_id(value: Option<&Text>) -> Text {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct SerializedTraceLine<'a> {
     node: &'a str,
     incarnation: u64,
     seq: u64,
     mono_ns: u64,
     lamport: u64,
     #[serde(flatten)]
-    event: &'a TraceEvent,
+    event: &'a NodeTraceEvent,
 }
 
 /// A trace writer that numbers, timestamps and buffers lines, and writes each batch at once.
 #[derive(Debug)]
-pub struct Tracer<W> {
-    node: Text,
+pub struct TraceLineWriter<W> {
+    node: SharedStr,
     incarnation: u64,
     next_seq: u64,
     lines: Vec<u8>,
-    to: W,
+    out: W,
 }
 
-impl<W: Write> Tracer<W> {
+impl<W: Write> TraceLineWriter<W> {
     /// Creates a writer for one incarnation. `out` must be unbuffered, such as a `File` in append
     /// mode.
-    pub fn new(node: Text, incarnation: u64, to: W) -> Tracer<W> {
-        Tracer { node, incarnation, next_seq: 0, lines: Vec::new(), to }
+    pub fn new(node: SharedStr, incarnation: u64, out: W) -> TraceLineWriter<W> {
+        TraceLineWriter { node, incarnation, next_seq: 0, lines: Vec::new(), out }
     }
 
-    /// Buffers a line until the next [`Tracer::flush`].
-    pub fn record(&mut self, mono_ns: u64, lamport: u64, event: &TraceEvent) {
-        let line = Line {
+    /// Buffers a line until the next [`TraceLineWriter::flush`].
+    pub fn record(&mut self, mono_ns: u64, lamport: u64, event: &NodeTraceEvent) {
+        let line = SerializedTraceLine {
             node: &self.node,
             incarnation: self.incarnation,
             seq: self.next_seq,
@@ -233,24 +233,31 @@ impl<W: Write> Tracer<W> {
     /// these lines.
     pub fn flush(&mut self) -> io::Result<()> {
         if !self.lines.is_empty() {
-            self.to.write_all(&self.lines)?;
+            self.out.write_all(&self.lines)?;
             self.lines.clear();
         }
         Ok(())
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CommandOrigin as Origin, LogPosition as Place, NodeTraceEvent as TraceEvent,
+    RaftNodeEvent as RaftEvent, TraceLineWriter as Tracer, TracedReply as ReplySeen,
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn version() -> Version {
-        Version { counter: 5, node: "n1".into(), incarnation: 2, sequence: 9 }
+    fn version() -> ValueVersion {
+        ValueVersion { counter: 5, node: "n1".into(), incarnation: 2, sequence: 9 }
     }
 
-    fn printed(events: &[TraceEvent]) -> String {
+    fn format_trace(events: &[NodeTraceEvent]) -> String {
         let mut bytes = Vec::new();
-        let mut tracer = Tracer::new("n1".into(), 2, &mut bytes);
+        let mut tracer = TraceLineWriter::new("n1".into(), 2, &mut bytes);
         for event in events {
             tracer.record(77, 8, event);
         }
@@ -262,9 +269,9 @@ mod tests {
     /// sync.
     #[test]
     fn prints_every_kind_as_in_the_golden_file() {
-        let (op, key): (Text, Text) = ("n1/2/3".into(), "k1".into());
+        let (op, key): (SharedStr, SharedStr) = ("n1/2/3".into(), "k1".into());
         let events = [
-            TraceEvent::Start {
+            NodeTraceEvent::Start {
                 n: 3,
                 r: 2,
                 w: 2,
@@ -275,46 +282,50 @@ mod tests {
                 members: vec!["n1".into(), "n2".into(), "n3".into()],
                 mono_offset_ns: 0,
             },
-            TraceEvent::Assign {
+            NodeTraceEvent::Assign {
                 op: op.clone(),
                 key: key.clone(),
                 version: version(),
                 value_id: "17".into(),
-                vector: Vector::default(),
+                vector: VersionVector::default(),
                 begun_ns: None,
             },
-            TraceEvent::Put {
+            NodeTraceEvent::Put {
                 key: key.clone(),
                 version: version(),
                 value_id: "17".into(),
                 durable: true,
                 replayed: false,
-                vector: Vector::default(),
+                vector: VersionVector::default(),
             },
-            TraceEvent::Put {
+            NodeTraceEvent::Put {
                 key: key.clone(),
                 version: version(),
                 value_id: "17".into(),
                 durable: true,
                 replayed: true,
-                vector: Vector::default(),
+                vector: VersionVector::default(),
             },
-            TraceEvent::Get {
+            NodeTraceEvent::Get {
                 op: op.clone(),
                 key: key.clone(),
                 replies: vec![
-                    ReplySeen { node: "n2".into(), version: Some(version()), siblings: Vec::new() },
-                    ReplySeen { node: "n3".into(), version: None, siblings: Vec::new() },
+                    TracedReply {
+                        node: "n2".into(),
+                        version: Some(version()),
+                        siblings: Vec::new(),
+                    },
+                    TracedReply { node: "n3".into(), version: None, siblings: Vec::new() },
                 ],
             },
-            TraceEvent::WriteBack {
+            NodeTraceEvent::WriteBack {
                 op: op.clone(),
                 key: key.clone(),
                 version: version(),
                 needed: true,
                 holders: 1,
             },
-            TraceEvent::Done {
+            NodeTraceEvent::Done {
                 op: op.clone(),
                 f: "get",
                 key: key.clone(),
@@ -322,7 +333,7 @@ mod tests {
                 version: Some(version()),
                 acks: vec!["n2".into(), "n1".into()],
             },
-            TraceEvent::Done {
+            NodeTraceEvent::Done {
                 op: op.clone(),
                 f: "put",
                 key: key.clone(),
@@ -330,7 +341,7 @@ mod tests {
                 version: None,
                 acks: vec![],
             },
-            TraceEvent::Assign {
+            NodeTraceEvent::Assign {
                 op: op.clone(),
                 key: key.clone(),
                 version: version(),
@@ -338,7 +349,7 @@ mod tests {
                 vector: vec![("n1".into(), 2, 9), ("n2".into(), 1, 4)].into(),
                 begun_ns: None,
             },
-            TraceEvent::Put {
+            NodeTraceEvent::Put {
                 key: key.clone(),
                 version: version(),
                 value_id: value_id(None),
@@ -346,37 +357,37 @@ mod tests {
                 replayed: false,
                 vector: vec![("n1".into(), 2, 9)].into(),
             },
-            TraceEvent::Reap { key: key.clone(), version: version(), replayed: false },
-            TraceEvent::Reap { key: key.clone(), version: version(), replayed: true },
-            TraceEvent::HintStore { to: "n2".into(), key: key.clone(), version: version() },
-            TraceEvent::HintSend { to: "n2".into(), key: key.clone(), version: version() },
-            TraceEvent::Repair { to: "n2".into(), key: key.clone(), version: version() },
-            TraceEvent::Get {
+            NodeTraceEvent::Reap { key: key.clone(), version: version(), replayed: false },
+            NodeTraceEvent::Reap { key: key.clone(), version: version(), replayed: true },
+            NodeTraceEvent::HintStore { to: "n2".into(), key: key.clone(), version: version() },
+            NodeTraceEvent::HintSend { to: "n2".into(), key: key.clone(), version: version() },
+            NodeTraceEvent::Repair { to: "n2".into(), key: key.clone(), version: version() },
+            NodeTraceEvent::Get {
                 op: op.clone(),
                 key: key.clone(),
-                replies: vec![ReplySeen {
+                replies: vec![TracedReply {
                     node: "n2".into(),
                     version: Some(version()),
                     siblings: vec![version()],
                 }],
             },
-            TraceEvent::Assign {
+            NodeTraceEvent::Assign {
                 op,
                 key,
                 version: version(),
                 value_id: "17".into(),
-                vector: Vector::default(),
+                vector: VersionVector::default(),
                 begun_ns: Some(70),
             },
         ];
-        assert_eq!(printed(&events), include_str!("../tests/golden/trace.jsonl"));
+        assert_eq!(format_trace(&events), include_str!("../tests/golden/trace.jsonl"));
     }
 
     #[test]
     fn a_long_value_is_named_by_its_checksum() {
-        let long: Text = "x".repeat(65).into();
+        let long: SharedStr = "x".repeat(65).into();
         assert!(value_id(Some(&long)).starts_with("crc32:"));
-        let short: Text = "x".repeat(64).into();
+        let short: SharedStr = "x".repeat(64).into();
         assert_eq!(value_id(Some(&short)), short);
         assert_eq!(value_id(None).as_ref(), "(deleted)");
     }

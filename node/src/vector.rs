@@ -14,16 +14,16 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::Text;
-use crate::version::Version;
+use crate::members::SharedStr;
+use crate::version::ValueVersion;
 
 /// Write counts by actor, serialised in order as `[["n1",incarnation,count],…]`. Empty in version
 /// schemes that totally order the writes of a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(from = "Vec<(Text, u64, u64)>", into = "Vec<(Text, u64, u64)>")]
-pub struct Vector(BTreeMap<(Text, u64), u64>);
+#[serde(from = "Vec<(SharedStr, u64, u64)>", into = "Vec<(SharedStr, u64, u64)>")]
+pub struct VersionVector(BTreeMap<(SharedStr, u64), u64>);
 
-impl Vector {
+impl VersionVector {
     /// Returns whether the vector has no actors.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -35,41 +35,41 @@ impl Vector {
     }
 
     /// Returns whether this vector dominates or equals `other`.
-    pub fn covers(&self, other: &Vector) -> bool {
+    pub fn covers(&self, other: &VersionVector) -> bool {
         other.0.iter().all(|(actor, count)| self.0.get(actor).is_some_and(|mine| mine >= count))
     }
 
     /// Merges `other` into this vector by taking the maximum count of each actor.
-    pub fn join(&mut self, other: &Vector) {
+    pub fn join(&mut self, other: &VersionVector) {
         for (actor, count) in &other.0 {
-            self.count(actor.clone(), *count);
+            self.raise_count(actor.clone(), *count);
         }
     }
 
     /// Adds a write. The actor is the version's node and incarnation; the count is its sequence
     /// number.
-    pub fn include(&mut self, version: &Version) {
-        self.count((version.node.clone(), version.incarnation), version.sequence);
+    pub fn include(&mut self, version: &ValueVersion) {
+        self.raise_count((version.node.clone(), version.incarnation), version.sequence);
     }
 
-    fn count(&mut self, actor: (Text, u64), count: u64) {
+    fn raise_count(&mut self, actor: (SharedStr, u64), count: u64) {
         let known = self.0.entry(actor).or_insert(count);
         *known = (*known).max(count);
     }
 }
 
-impl From<Vec<(Text, u64, u64)>> for Vector {
-    fn from(counts: Vec<(Text, u64, u64)>) -> Vector {
-        let mut vector = Vector::default();
+impl From<Vec<(SharedStr, u64, u64)>> for VersionVector {
+    fn from(counts: Vec<(SharedStr, u64, u64)>) -> VersionVector {
+        let mut vector = VersionVector::default();
         for (node, incarnation, count) in counts {
-            vector.count((node, incarnation), count);
+            vector.raise_count((node, incarnation), count);
         }
         vector
     }
 }
 
-impl From<Vector> for Vec<(Text, u64, u64)> {
-    fn from(vector: Vector) -> Self {
+impl From<VersionVector> for Vec<(SharedStr, u64, u64)> {
+    fn from(vector: VersionVector) -> Self {
         vector
             .0
             .into_iter()
@@ -78,31 +78,35 @@ impl From<Vector> for Vec<(Text, u64, u64)> {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::VersionVector as Vector;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn vector(counts: &[(&str, u64, u64)]) -> Vector {
-        Vector::from(
+    fn vector(counts: &[(&str, u64, u64)]) -> VersionVector {
+        VersionVector::from(
             counts
                 .iter()
-                .map(|(node, incarnation, count)| (Text::from(*node), *incarnation, *count))
+                .map(|(node, incarnation, count)| (SharedStr::from(*node), *incarnation, *count))
                 .collect::<Vec<_>>(),
         )
     }
 
     #[test]
-    fn tells_after_from_concurrent() {
+    fn distinguishes_later_from_concurrent_writes() {
         let first = vector(&[("n1", 1, 4)]);
         let after = vector(&[("n1", 1, 4), ("n2", 1, 1)]);
-        let beside = vector(&[("n1", 1, 3), ("n3", 1, 1)]);
+        let concurrent = vector(&[("n1", 1, 3), ("n3", 1, 1)]);
         assert!(after.covers(&first) && !first.covers(&after));
-        assert!(!after.covers(&beside) && !beside.covers(&after));
-        assert!(first.covers(&first) && first.covers(&Vector::default()));
+        assert!(!after.covers(&concurrent) && !concurrent.covers(&after));
+        assert!(first.covers(&first) && first.covers(&VersionVector::default()));
     }
 
     #[test]
-    fn another_life_is_another_actor() {
+    fn each_incarnation_is_a_separate_actor() {
         let former = vector(&[("n1", 1, 9)]);
         let present = vector(&[("n1", 2, 1)]);
         assert!(!present.covers(&former) && !former.covers(&present));
@@ -118,8 +122,9 @@ mod tests {
     }
 
     #[test]
-    fn is_a_list_on_the_wire_and_takes_the_largest_of_a_double() {
-        let read: Vector = serde_json::from_str(r#"[["n2",1,5],["n1",3,2],["n2",1,4]]"#).unwrap();
+    fn serialises_as_a_list_and_keeps_the_maximum_of_duplicates() {
+        let read: VersionVector =
+            serde_json::from_str(r#"[["n2",1,5],["n1",3,2],["n2",1,4]]"#).unwrap();
         assert_eq!(serde_json::to_string(&read).unwrap(), r#"[["n1",3,2],["n2",1,5]]"#);
     }
 }

@@ -10,47 +10,51 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::Text;
+use crate::members::SharedStr;
 
 /// A version of a key's value. On the wire: `[counter, "node", incarnation, sequence]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(from = "(u64, Text, u64, u64)", into = "(u64, Text, u64, u64)")]
-pub struct Version {
+#[serde(from = "(u64, SharedStr, u64, u64)", into = "(u64, SharedStr, u64, u64)")]
+pub struct ValueVersion {
     /// Larger than every counter the coordinator saw in a majority (scheme `quorum`), its wall
     /// clock in ns (`wall-clock`), or its own count (`coordinator-local`).
     pub counter: u64,
     /// Name of the coordinator that assigned the version.
-    pub node: Text,
+    pub node: SharedStr,
     /// The coordinator's incarnation, from 1.
     pub incarnation: u64,
     /// Sequence number within that incarnation, from 1.
     pub sequence: u64,
 }
 
-impl From<(u64, Text, u64, u64)> for Version {
-    fn from((counter, node, incarnation, sequence): (u64, Text, u64, u64)) -> Version {
-        Version { counter, node, incarnation, sequence }
+impl From<(u64, SharedStr, u64, u64)> for ValueVersion {
+    fn from((counter, node, incarnation, sequence): (u64, SharedStr, u64, u64)) -> ValueVersion {
+        ValueVersion { counter, node, incarnation, sequence }
     }
 }
 
-impl From<Version> for (u64, Text, u64, u64) {
-    fn from(version: Version) -> Self {
+impl From<ValueVersion> for (u64, SharedStr, u64, u64) {
+    fn from(version: ValueVersion) -> Self {
         (version.counter, version.node, version.incarnation, version.sequence)
     }
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for ValueVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}.{}.{}", self.counter, self.node, self.incarnation, self.sequence)
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::ValueVersion as Version;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn version(counter: u64, node: &str, incarnation: u64, sequence: u64) -> Version {
-        Version { counter, node: node.into(), incarnation, sequence }
+    fn version(counter: u64, node: &str, incarnation: u64, sequence: u64) -> ValueVersion {
+        ValueVersion { counter, node: node.into(), incarnation, sequence }
     }
 
     #[test]
@@ -69,6 +73,6 @@ mod tests {
     fn is_an_array_on_the_wire() {
         let text = serde_json::to_string(&version(5, "n1", 2, 9)).unwrap();
         assert_eq!(text, r#"[5,"n1",2,9]"#);
-        assert_eq!(serde_json::from_str::<Version>(&text).unwrap(), version(5, "n1", 2, 9));
+        assert_eq!(serde_json::from_str::<ValueVersion>(&text).unwrap(), version(5, "n1", 2, 9));
     }
 }

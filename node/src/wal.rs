@@ -14,9 +14,9 @@ mod batch;
 mod recovery;
 mod storage;
 
-pub use batch::{Batch, HEADER_BYTES, PAYLOAD_BYTES_MAX};
-pub use recovery::{Recovered, WalError};
-pub use storage::{FileStorage, Storage};
+pub use batch::{HEADER_BYTES, PAYLOAD_BYTES_MAX, WalBatch};
+pub use recovery::{RecoveryStats, WalError};
+pub use storage::{FileStorage, WalStorage};
 
 use std::io;
 use std::path::Path;
@@ -25,7 +25,7 @@ use std::path::Path;
 pub const FILE: &str = "wal";
 
 /// Size at which a rewritten log starts a new batch; far below the reader's size limit.
-const REPLACED_BATCH_BYTES: usize = 8 << 20;
+const REWRITE_BATCH_BYTES: usize = 8 << 20;
 
 /// A recovered write-ahead log, open for appending.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct Wal<S> {
     failed: bool,
 }
 
-impl<S: Storage> Wal<S> {
+impl<S: WalStorage> Wal<S> {
     /// Passes every record to `load` in order, truncates a torn last batch, and returns the log
     /// ready for appending. `path` is used only in error messages.
     ///
@@ -47,7 +47,7 @@ impl<S: Storage> Wal<S> {
         storage: S,
         path: &Path,
         load: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(Wal<S>, Recovered), WalError> {
+    ) -> Result<(Wal<S>, RecoveryStats), WalError> {
         let mut storage = storage;
         let recovered = recovery::recover(&mut storage, path, load)?;
         Ok((Wal { storage, next_sequence: recovered.batches + 1, failed: false }, recovered))
@@ -58,7 +58,7 @@ impl<S: Storage> Wal<S> {
     /// # Errors
     /// Returns the write or fsync error. The log then rejects all writes, and the process must
     /// exit.
-    pub fn commit(&mut self, batch: &mut Batch) -> io::Result<()> {
+    pub fn commit(&mut self, batch: &mut WalBatch) -> io::Result<()> {
         if self.failed {
             return Err(io::Error::other(
                 "the log accepts no more writes after an earlier failure",
@@ -84,10 +84,10 @@ impl<S: Storage> Wal<S> {
                 "the log accepts no more writes after an earlier failure",
             ));
         }
-        let (mut content, mut batch, mut sequence) = (Vec::new(), Batch::default(), 0);
-        for (place, record) in records.iter().enumerate() {
+        let (mut content, mut batch, mut sequence) = (Vec::new(), WalBatch::default(), 0);
+        for (index, record) in records.iter().enumerate() {
             batch.push(record);
-            if batch.byte_count() >= REPLACED_BATCH_BYTES || place + 1 == records.len() {
+            if batch.byte_count() >= REWRITE_BATCH_BYTES || index + 1 == records.len() {
                 sequence += 1;
                 content.extend_from_slice(batch.seal(sequence));
                 batch.clear();
@@ -99,6 +99,10 @@ impl<S: Storage> Wal<S> {
         outcome
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{RecoveryStats as Recovered, WalBatch as Batch, WalStorage as Storage};
 
 #[cfg(test)]
 mod tests;

@@ -3,131 +3,143 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-use squall_node::core::{ClientRef, Core, Effect, Event, Now};
-use squall_node::members::{Members, NodeIndex, Text};
-use squall_node::message::{Outcome, RequestBody, RequestHeader};
-use squall_node::quorum::{OpId, QuorumConfig, QuorumCore, QuorumMessage, Upkeep};
-use squall_node::trace::TraceEvent;
-use squall_node::vector::Vector;
-use squall_node::version::Version;
+use squall_node::core::{ClientRef, CoreEffect, CoreEvent, StepTime, StoreCore};
+use squall_node::members::{MemberTable, NodeIndex, SharedStr};
+use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
+use squall_node::quorum::{MaintenanceConfig, OpId, QuorumConfig, QuorumCore, QuorumMessage};
+use squall_node::trace::NodeTraceEvent;
+use squall_node::vector::VersionVector;
+use squall_node::version::ValueVersion;
 
 const MS: u64 = 1_000_000;
 
 /// A core under test: node n1 of three, and the first home replica of `key`.
-struct Script {
+struct ReapingScript {
     core: QuorumCore,
-    key: Text,
+    key: SharedStr,
     now_ms: u64,
     appended: u64,
     reaped: bool,
 }
 
-type Sent = Vec<(u16, QuorumMessage)>;
+type ReapingOutbox = Vec<(u16, QuorumMessage)>;
 
-impl Script {
+impl ReapingScript {
     /// Creates a core that durably stores a tombstone, which can be reaped after 10 ms.
-    fn with_a_tombstone() -> Script {
+    fn with_tombstone() -> ReapingScript {
         let config = QuorumConfig {
-            members: Members::new(["n1", "n2", "n3"]).unwrap(),
+            members: MemberTable::new(["n1", "n2", "n3"]).unwrap(),
             n: 3,
             r: 2,
             w: 2,
-            upkeep: Upkeep { anti_entropy_ms: 0, reap_after_ms: 10, ..Upkeep::default() },
+            upkeep: MaintenanceConfig {
+                anti_entropy_ms: 0,
+                reap_after_ms: 10,
+                ..MaintenanceConfig::default()
+            },
             vnodes: 4,
-            ..QuorumConfig::of_one()
+            ..QuorumConfig::single_node()
         };
-        let mut script = Script {
+        let mut script = ReapingScript {
             core: QuorumCore::new(config, 1),
             key: "k".into(),
             now_ms: 0,
             appended: 0,
             reaped: false,
         };
-        script.step(Event::Start { mono_offset_ns: 0 });
-        let keys = (0..).map(|number| Text::from(format!("k{number}")));
-        script.key = keys.into_iter().find(|key| script.first_home(key) == "n1").unwrap();
-        assert!(script.write(1, 3, 7, None).is_empty());
-        let sent = script.disk_done();
+        script.step(CoreEvent::Start { mono_offset_ns: 0 });
+        let keys = (0..).map(|number| SharedStr::from(format!("k{number}")));
+        script.key = keys.into_iter().find(|key| script.first_home_replica(key) == "n1").unwrap();
+        assert!(script.deliver_write(1, 3, 7, None).is_empty());
+        let sent = script.complete_fsync();
         assert!(matches!(sent[..], [(1, QuorumMessage::WriteReply { op })] if op == op_id(3)));
         script
     }
 
-    fn first_home(&mut self, key: &Text) -> String {
+    fn first_home_replica(&mut self, key: &SharedStr) -> String {
         let mut effects = Vec::new();
         let client = ClientRef { connection: 1, request: 1 };
         let body = RequestBody::Replicas { key: key.clone() };
-        let header = RequestHeader::default();
-        self.core.step(self.now(), Event::Request { client, header, body }, &mut effects);
+        let header = RequestFrameHeader::default();
+        self.core.step(self.now(), CoreEvent::Request { client, header, body }, &mut effects);
         match &effects[..] {
-            [Effect::Reply { outcome: Outcome::Replicas { nodes }, .. }] => nodes[0].to_string(),
+            [CoreEffect::Reply { outcome: ReplyBody::Replicas { nodes }, .. }] => {
+                nodes[0].to_string()
+            }
             other => panic!("{other:?}"),
         }
     }
 
-    fn now(&self) -> Now {
+    fn now(&self) -> StepTime {
         let mono_ns = self.now_ms * MS;
-        Now { mono_ns, wall_ns: mono_ns }
+        StepTime { mono_ns, wall_ns: mono_ns }
     }
 
-    fn step(&mut self, event: Event<QuorumMessage>) -> Sent {
+    fn step(&mut self, event: CoreEvent<QuorumMessage>) -> ReapingOutbox {
         let mut effects = Vec::new();
         self.core.step(self.now(), event, &mut effects);
-        let mut sent = Sent::new();
+        let mut sent = ReapingOutbox::new();
         for effect in effects {
             match effect {
-                Effect::Append { .. } => self.appended += 1,
-                Effect::Send { to, message } => sent.push((to.0, message)),
-                Effect::Trace(TraceEvent::Reap { .. }) => self.reaped = true,
+                CoreEffect::Append { .. } => self.appended += 1,
+                CoreEffect::Send { to, message } => sent.push((to.0, message)),
+                CoreEffect::Trace(NodeTraceEvent::Reap { .. }) => self.reaped = true,
                 _ => {}
             }
         }
         sent
     }
 
-    fn message(&mut self, from: u16, message: QuorumMessage) -> Sent {
+    fn deliver(&mut self, from: u16, message: QuorumMessage) -> ReapingOutbox {
         let from = NodeIndex(from);
-        self.step(Event::Message { from, message })
+        self.step(CoreEvent::Message { from, message })
     }
 
-    fn write(&mut self, from: u16, op: u64, counter: u64, value: Option<&str>) -> Sent {
+    fn deliver_write(
+        &mut self,
+        from: u16,
+        op: u64,
+        counter: u64,
+        value: Option<&str>,
+    ) -> ReapingOutbox {
         let write = QuorumMessage::Write {
             op: op_id(op),
             key: self.key.clone(),
             version: version(counter),
-            value: value.map(Text::from),
-            vector: Vector::default(),
+            value: value.map(SharedStr::from),
+            vector: VersionVector::default(),
             siblings: Vec::new(),
         };
-        self.message(from, write)
+        self.deliver(from, write)
     }
 
-    fn disk_done(&mut self) -> Sent {
+    fn complete_fsync(&mut self) -> ReapingOutbox {
         let appended = self.appended;
-        self.step(Event::Durable { appended })
+        self.step(CoreEvent::Durable { appended })
     }
 
-    fn at(&mut self, now_ms: u64) -> Sent {
+    fn wake_at(&mut self, now_ms: u64) -> ReapingOutbox {
         self.now_ms = now_ms;
-        self.step(Event::Wake)
+        self.step(CoreEvent::Wake)
     }
 
-    fn fence_reply(
+    fn deliver_fence_reply(
         &mut self,
         from: u16,
         op: OpId,
         (last, closed, hinted): (u64, u64, bool),
-    ) -> Sent {
+    ) -> ReapingOutbox {
         let reply =
             QuorumMessage::FenceReply { op, last: op_id(last), closed: op_id(closed), hinted };
-        self.message(from, reply)
+        self.deliver(from, reply)
     }
 
     /// Has both other replicas acknowledge the tombstone, and returns the ID of the fence requests.
-    fn held_by_all(&mut self) -> OpId {
-        let op = written(&self.at(10));
-        assert!(self.message(1, QuorumMessage::WriteReply { op }).is_empty());
-        let sent = self.message(2, QuorumMessage::WriteReply { op });
-        assert_eq!(fenced(&sent), [1, 2]);
+    fn replicate_tombstone(&mut self) -> OpId {
+        let op = tombstone_write_op(&self.wake_at(10));
+        assert!(self.deliver(1, QuorumMessage::WriteReply { op }).is_empty());
+        let sent = self.deliver(2, QuorumMessage::WriteReply { op });
+        assert_eq!(fence_receivers(&sent), [1, 2]);
         op
     }
 }
@@ -136,12 +148,12 @@ fn op_id(number: u64) -> OpId {
     OpId { incarnation: 1, number }
 }
 
-fn version(counter: u64) -> Version {
-    Version { counter, node: "n2".into(), incarnation: 1, sequence: counter }
+fn version(counter: u64) -> ValueVersion {
+    ValueVersion { counter, node: "n2".into(), incarnation: 1, sequence: counter }
 }
 
 /// Returns the ID of the operation that wrote the tombstone to both other replicas.
-fn written(sent: &Sent) -> OpId {
+fn tombstone_write_op(sent: &ReapingOutbox) -> OpId {
     match sent[..] {
         [
             (1 | 2, QuorumMessage::Write { op, value: None, .. }),
@@ -152,7 +164,7 @@ fn written(sent: &Sent) -> OpId {
 }
 
 /// Returns the receivers of the `Fence` messages.
-fn fenced(sent: &Sent) -> Vec<u16> {
+fn fence_receivers(sent: &ReapingOutbox) -> Vec<u16> {
     let is_fence = |(to, message): &(u16, QuorumMessage)| {
         matches!(message, QuorumMessage::Fence { .. }).then_some(*to)
     };
@@ -160,7 +172,7 @@ fn fenced(sent: &Sent) -> Vec<u16> {
 }
 
 /// Returns the receivers of the `Reap` messages.
-fn reaping(sent: &Sent) -> Vec<u16> {
+fn reap_receivers(sent: &ReapingOutbox) -> Vec<u16> {
     let is_reap = |(to, message): &(u16, QuorumMessage)| {
         matches!(message, QuorumMessage::Reap { .. }).then_some(*to)
     };
@@ -168,32 +180,35 @@ fn reaping(sent: &Sent) -> Vec<u16> {
 }
 
 #[test]
-fn nothing_is_asked_before_all_home_replicas_hold_the_tombstone() {
-    let mut script = Script::with_a_tombstone();
-    assert!(script.at(9).is_empty(), "it is too young");
-    let op = written(&script.at(10));
-    assert!(script.message(1, QuorumMessage::WriteReply { op }).is_empty());
+fn no_fence_is_requested_before_all_home_replicas_hold_the_tombstone() {
+    let mut script = ReapingScript::with_tombstone();
+    assert!(script.wake_at(9).is_empty(), "it is too young");
+    let op = tombstone_write_op(&script.wake_at(10));
+    assert!(script.deliver(1, QuorumMessage::WriteReply { op }).is_empty());
     assert!(
-        script.message(1, QuorumMessage::WriteReply { op }).is_empty(),
+        script.deliver(1, QuorumMessage::WriteReply { op }).is_empty(),
         "one replica counts once"
     );
-    let again = script.at(310);
+    let again = script.wake_at(310);
     assert!(matches!(again[..], [(2, QuorumMessage::Write { .. })]), "{again:?}");
 }
 
 #[test]
-fn a_tombstone_goes_when_every_members_older_operations_and_hints_have_ended() {
-    let mut script = Script::with_a_tombstone();
-    let op = script.held_by_all();
-    assert!(script.fence_reply(1, op, (9, 9, false)).is_empty());
-    assert!(script.fence_reply(2, op, (5, 4, false)).is_empty(), "operation 5 of n3 is open");
-    let sent = script.at(310);
-    assert_eq!(fenced(&sent), [2]);
+fn a_tombstone_is_reaped_once_all_older_operations_and_hints_have_ended() {
+    let mut script = ReapingScript::with_tombstone();
+    let op = script.replicate_tombstone();
+    assert!(script.deliver_fence_reply(1, op, (9, 9, false)).is_empty());
+    assert!(
+        script.deliver_fence_reply(2, op, (5, 4, false)).is_empty(),
+        "operation 5 of n3 is open"
+    );
+    let sent = script.wake_at(310);
+    assert_eq!(fence_receivers(&sent), [2]);
     let Some((_, QuorumMessage::Fence { op, .. })) = sent.first() else { panic!("{sent:?}") };
     let op = *op;
-    assert!(script.fence_reply(2, op, (6, 6, true)).is_empty(), "it keeps a hint");
-    let sent = script.fence_reply(2, op, (8, 7, false));
-    assert_eq!(reaping(&sent), [1, 2], "what it began since is no matter");
+    assert!(script.deliver_fence_reply(2, op, (6, 6, true)).is_empty(), "it keeps a hint");
+    let sent = script.deliver_fence_reply(2, op, (8, 7, false));
+    assert_eq!(reap_receivers(&sent), [1, 2], "what it began since is no matter");
     let fences = sent.iter().find_map(|(_, message)| match message {
         QuorumMessage::Reap { fences, .. } => Some(fences.clone()),
         _ => None,
@@ -201,36 +216,36 @@ fn a_tombstone_goes_when_every_members_older_operations_and_hints_have_ended() {
     let fences = fences.unwrap();
     assert_eq!(fences[1..], [("n2".into(), op_id(9)), ("n3".into(), op_id(5))]);
     assert!(!script.reaped, "its own disk is not asked yet");
-    script.disk_done();
+    script.complete_fsync();
     assert!(script.reaped && script.core.durable(&script.key).is_none());
 }
 
 #[test]
-fn what_was_sent_before_a_fence_is_refused_for_good() {
-    let mut script = Script::with_a_tombstone();
-    let op = script.held_by_all();
-    script.fence_reply(1, op, (9, 9, false));
-    script.fence_reply(2, op, (5, 5, false));
-    script.disk_done();
+fn writes_sent_before_a_fence_are_rejected_permanently() {
+    let mut script = ReapingScript::with_tombstone();
+    let op = script.replicate_tombstone();
+    script.deliver_fence_reply(1, op, (9, 9, false));
+    script.deliver_fence_reply(2, op, (5, 5, false));
+    script.complete_fsync();
     let appended = script.appended;
-    assert!(script.write(1, 9, 6, Some("old")).is_empty());
-    assert!(script.write(2, 5, 6, Some("old")).is_empty());
+    assert!(script.deliver_write(1, 9, 6, Some("old")).is_empty());
+    assert!(script.deliver_write(2, 5, 6, Some("old")).is_empty());
     assert_eq!(script.appended, appended, "refused as if it were lost");
-    script.write(2, 6, 8, Some("new"));
-    script.disk_done();
+    script.deliver_write(2, 6, 8, Some("new"));
+    script.complete_fsync();
     assert_eq!(script.core.durable(&script.key).unwrap().version, version(8));
 }
 
 #[test]
 fn a_tombstone_that_was_replaced_is_left_alone() {
-    let mut script = Script::with_a_tombstone();
-    let op = script.held_by_all();
-    script.fence_reply(1, op, (9, 9, false));
-    script.write(1, 10, 8, Some("new"));
-    script.disk_done();
-    script.fence_reply(2, op, (5, 5, false));
-    script.disk_done();
+    let mut script = ReapingScript::with_tombstone();
+    let op = script.replicate_tombstone();
+    script.deliver_fence_reply(1, op, (9, 9, false));
+    script.deliver_write(1, 10, 8, Some("new"));
+    script.complete_fsync();
+    script.deliver_fence_reply(2, op, (5, 5, false));
+    script.complete_fsync();
     assert!(!script.reaped);
     assert_eq!(script.core.durable(&script.key).unwrap().version, version(8));
-    assert!(script.at(310).is_empty());
+    assert!(script.wake_at(310).is_empty());
 }

@@ -10,16 +10,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Length limit for the kind and the message of an [`ErrorNote`]. A node may send a megabyte with
+/// Length limit for the kind and the message of an [`OperationError`]. A node may send a megabyte with
 /// every error, but a reader needs only a line.
-const NOTE_BYTES_MAX: usize = 256;
+const ERROR_BYTES_MAX: usize = 256;
 
-/// Length at which a [`Seen::Foreign`] value is truncated.
+/// Length at which a [`ObservedValue::Foreign`] value is truncated.
 const FOREIGN_BYTES_MAX: usize = 1024;
 
 /// The type of an operation (Jepsen's `:f`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Function {
+pub enum ClientFunction {
     /// Reads a register.
     Read,
     /// Sets the value of a register.
@@ -36,40 +36,43 @@ pub enum Function {
     ReadSet,
 }
 
-impl Function {
+impl ClientFunction {
     /// All functions, in declaration order.
-    pub const ALL: [Function; 7] = [
-        Function::Read,
-        Function::Write,
-        Function::Cas,
-        Function::Increment,
-        Function::ReadCounter,
-        Function::AddElement,
-        Function::ReadSet,
+    pub const ALL: [ClientFunction; 7] = [
+        ClientFunction::Read,
+        ClientFunction::Write,
+        ClientFunction::Cas,
+        ClientFunction::Increment,
+        ClientFunction::ReadCounter,
+        ClientFunction::AddElement,
+        ClientFunction::ReadSet,
     ];
 
     /// Returns the name used in the history, which the model interprets.
     pub fn name(self) -> &'static str {
         match self {
-            Function::Read | Function::ReadCounter | Function::ReadSet => "read",
-            Function::Write => "write",
-            Function::Cas => "cas",
-            Function::Increment | Function::AddElement => "add",
+            ClientFunction::Read | ClientFunction::ReadCounter | ClientFunction::ReadSet => "read",
+            ClientFunction::Write => "write",
+            ClientFunction::Cas => "cas",
+            ClientFunction::Increment | ClientFunction::AddElement => "add",
         }
     }
 
     /// Returns whether the function leaves the store unchanged, whatever its outcome.
-    pub fn changes_nothing(self) -> bool {
+    pub fn is_read_only(self) -> bool {
         match self {
-            Function::Read | Function::ReadCounter | Function::ReadSet => true,
-            Function::Write | Function::Cas | Function::Increment | Function::AddElement => false,
+            ClientFunction::Read | ClientFunction::ReadCounter | ClientFunction::ReadSet => true,
+            ClientFunction::Write
+            | ClientFunction::Cas
+            | ClientFunction::Increment
+            | ClientFunction::AddElement => false,
         }
     }
 }
 
 /// The argument of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Argument {
+pub enum OperationArgument {
     /// No argument, as for a read. A write without an argument is a delete.
     None,
     /// The value to write, or the amount or element to add.
@@ -80,58 +83,62 @@ pub enum Argument {
 
 /// One operation on one key. Cloning is cheap, because the key is shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Operation {
+pub struct ClientOperation {
     /// The type of the operation.
-    pub f: Function,
+    pub f: ClientFunction,
     /// The key of the register, counter or set.
     pub key: Arc<str>,
     /// The operation's input value, if any.
-    pub argument: Argument,
+    pub argument: OperationArgument,
 }
 
-impl Operation {
+impl ClientOperation {
     /// Creates a read of the register `key`.
-    pub fn read(key: impl Into<Arc<str>>) -> Operation {
-        Operation::new(Function::Read, key, Argument::None)
+    pub fn read(key: impl Into<Arc<str>>) -> ClientOperation {
+        ClientOperation::new(ClientFunction::Read, key, OperationArgument::None)
     }
 
     /// Creates a write of `value` to the register `key`.
-    pub fn write(key: impl Into<Arc<str>>, value: i64) -> Operation {
-        Operation::new(Function::Write, key, Argument::Value(value))
+    pub fn write(key: impl Into<Arc<str>>, value: i64) -> ClientOperation {
+        ClientOperation::new(ClientFunction::Write, key, OperationArgument::Value(value))
     }
 
     /// Creates an operation without checking that `argument` suits `f`.
-    pub fn new(f: Function, key: impl Into<Arc<str>>, argument: Argument) -> Operation {
-        Operation { f, key: key.into(), argument }
+    pub fn new(
+        f: ClientFunction,
+        key: impl Into<Arc<str>>,
+        argument: OperationArgument,
+    ) -> ClientOperation {
+        ClientOperation { f, key: key.into(), argument }
     }
 }
 
-impl fmt::Display for Operation {
+impl fmt::Display for ClientOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.f.name(), self.key)?;
         match self.argument {
-            Argument::None => Ok(()),
-            Argument::Value(value) => write!(f, " {value}"),
-            Argument::Pair(Some(expected), new) => write!(f, " {expected} {new}"),
-            Argument::Pair(None, new) => write!(f, " nothing {new}"),
+            OperationArgument::None => Ok(()),
+            OperationArgument::Value(value) => write!(f, " {value}"),
+            OperationArgument::Pair(Some(expected), new) => write!(f, " {expected} {new}"),
+            OperationArgument::Pair(None, new) => write!(f, " nothing {new}"),
         }
     }
 }
 
 /// The outcome of an operation (Jepsen's `:ok`, `:fail` and `:info`). None is a harness error.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ClientOutcome {
     /// The operation took effect.
-    Ok(Seen),
+    Ok(ObservedValue),
     /// The operation did not take effect and never will.
-    Failed(ErrorNote),
+    Failed(OperationError),
     /// The operation may have taken effect, or may do so later.
-    Unknown(ErrorNote),
+    Unknown(OperationError),
 }
 
 /// The value that an operation observed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Seen {
+pub enum ObservedValue {
     /// No value: the result of a write, or of a read of an empty key.
     Nothing,
     /// A value that a client may have written, or the value of a counter.
@@ -143,32 +150,32 @@ pub enum Seen {
     Foreign(String),
 }
 
-impl Seen {
+impl ObservedValue {
     /// Parses a value that a store keeps as decimal text. `None` means that the key is empty.
-    pub fn from_text(text: Option<&str>) -> Seen {
-        let Some(text) = text else { return Seen::Nothing };
+    pub fn from_text(text: Option<&str>) -> ObservedValue {
+        let Some(text) = text else { return ObservedValue::Nothing };
         match text.parse::<i64>() {
             // `+7` and `007` parse, but no client writes them.
-            Ok(number) if number.to_string() == text => Seen::Number(number),
-            _ => Seen::foreign(text),
+            Ok(number) if number.to_string() == text => ObservedValue::Number(number),
+            _ => ObservedValue::foreign(text),
         }
     }
 
     /// Wraps a value that no client writes, truncated to 1024 bytes.
-    pub fn foreign(text: &str) -> Seen {
-        Seen::Foreign(cut(text, FOREIGN_BYTES_MAX).to_owned())
+    pub fn foreign(text: &str) -> ObservedValue {
+        ObservedValue::Foreign(truncate_utf8(text, FOREIGN_BYTES_MAX).to_owned())
     }
 }
 
 /// The reason why an operation did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ErrorNote {
+pub struct OperationError {
     /// A short category for statistics, such as `timeout`, `no-quorum` or `unreachable`.
     pub kind: Cow<'static, str>,
     /// A human-readable description. Untrusted, because it may come from a node.
     pub message: String,
     /// The value that a failed compare-and-set observed. The checker treats it as a read.
-    pub seen: Option<Seen>,
+    pub seen: Option<ObservedValue>,
     /// The contacted node's hint at the current leader. Untrusted.
     pub leader: Option<String>,
 }
@@ -176,33 +183,33 @@ pub struct ErrorNote {
 /// The error kind of a compare-and-set that found another value. The checker matches on this name.
 pub const MISMATCH: &str = "mismatch";
 
-impl ErrorNote {
+impl OperationError {
     /// Creates an error, truncating `kind` and `message` to 256 bytes each.
-    pub fn new(kind: impl Into<Cow<'static, str>>, message: impl Into<String>) -> ErrorNote {
+    pub fn new(kind: impl Into<Cow<'static, str>>, message: impl Into<String>) -> OperationError {
         let mut kind = kind.into();
-        if kind.len() > NOTE_BYTES_MAX {
-            kind = Cow::Owned(cut(&kind, NOTE_BYTES_MAX).to_owned());
+        if kind.len() > ERROR_BYTES_MAX {
+            kind = Cow::Owned(truncate_utf8(&kind, ERROR_BYTES_MAX).to_owned());
         }
         let mut message = message.into();
-        message.truncate(cut(&message, NOTE_BYTES_MAX).len());
-        ErrorNote { kind, message, seen: None, leader: None }
+        message.truncate(truncate_utf8(&message, ERROR_BYTES_MAX).len());
+        OperationError { kind, message, seen: None, leader: None }
     }
 
     /// Creates the error of a compare-and-set that found the value `observed`.
-    pub fn mismatch(seen: Seen) -> ErrorNote {
-        ErrorNote { seen: Some(seen), ..ErrorNote::new(MISMATCH, "") }
+    pub fn mismatch(observed: ObservedValue) -> OperationError {
+        OperationError { seen: Some(observed), ..OperationError::new(MISMATCH, "") }
     }
 }
 
-impl fmt::Display for ErrorNote {
+impl fmt::Display for OperationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.kind, self.message)
     }
 }
 
 /// Returns the longest prefix of at most `bytes_max` bytes that ends at a character boundary.
-fn cut(text: &str, bytes: usize) -> &str {
-    let mut end = bytes.min(text.len());
+fn truncate_utf8(text: &str, bytes_max: usize) -> &str {
+    let mut end = bytes_max.min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;
     }
@@ -213,7 +220,7 @@ fn cut(text: &str, bytes: usize) -> &str {
 /// with sessions executes once (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section
 /// 6.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamp(
+pub struct IdempotencyKey(
     /// The operation's per-client sequence number, from 1; never reused for another operation.
     pub u64,
 );
@@ -226,20 +233,20 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// An operation has two phases, and only `perform` is timed in the history: connecting and encoding
 /// would widen the interval, which hides violations. A client never resends a request on its own,
 /// because a resent write takes effect twice. To retry, the caller repeats both phases, with the
-/// same [`Stamp`] if the store should deduplicate.
+/// same [`IdempotencyKey`] if the store should deduplicate.
 ///
-/// Dropping a returned future abandons the operation; the runner then calls [`Client::abandon`].
-pub trait Client: Send {
+/// Dropping a returned future abandons the operation; the runner then calls [`OperationClient::abandon`].
+pub trait OperationClient: Send {
     /// Connects if necessary and encodes the request, within `deadline`.
     ///
     /// # Errors
     /// An error is a definite failure: nothing was sent.
     fn prepare<'a>(
         &'a mut self,
-        operation: &'a Operation,
-        stamp: Stamp,
+        operation: &'a ClientOperation,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>>;
+    ) -> BoxFuture<'a, Result<(), OperationError>>;
 
     /// Sends the prepared request and awaits its reply. The runner reads the clock immediately
     /// before and after.
@@ -249,9 +256,9 @@ pub trait Client: Send {
     /// too: the runner knows that it changed nothing.
     fn perform<'a>(
         &'a mut self,
-        operation: &'a Operation,
+        operation: &'a ClientOperation,
         deadline: Duration,
-    ) -> BoxFuture<'a, Outcome>;
+    ) -> BoxFuture<'a, ClientOutcome>;
 
     /// Returns the name of the connected node. Called between `prepare` and `perform`.
     fn node(&self) -> &str;
@@ -263,26 +270,29 @@ pub trait Client: Send {
 
 #[cfg(test)]
 mod tests {
-    use super::{ErrorNote, Seen};
+    use super::{ObservedValue, OperationError};
 
     #[test]
-    fn takes_only_canonical_numbers_for_values_that_somebody_wrote() {
-        assert_eq!(Seen::from_text(None), Seen::Nothing);
-        assert_eq!(Seen::from_text(Some("17")), Seen::Number(17));
-        assert_eq!(Seen::from_text(Some("-3")), Seen::Number(-3));
+    fn only_canonical_decimal_text_parses_as_a_number() {
+        assert_eq!(ObservedValue::from_text(None), ObservedValue::Nothing);
+        assert_eq!(ObservedValue::from_text(Some("17")), ObservedValue::Number(17));
+        assert_eq!(ObservedValue::from_text(Some("-3")), ObservedValue::Number(-3));
         for foreign in ["", "+17", "017", "17 ", "1e3", "9223372036854775808", "\u{1b}[31m17"] {
-            assert_eq!(Seen::from_text(Some(foreign)), Seen::Foreign(foreign.to_owned()));
+            assert_eq!(
+                ObservedValue::from_text(Some(foreign)),
+                ObservedValue::Foreign(foreign.to_owned())
+            );
         }
     }
 
     #[test]
-    fn cuts_what_a_node_says_between_characters() {
-        let note = ErrorNote::new("k".repeat(1000), "é".repeat(1000));
-        assert_eq!((note.kind.len(), note.message.len()), (256, 256));
-        let odd = ErrorNote::new("kind", format!("x{}", "é".repeat(1000)));
+    fn truncates_text_from_nodes_at_character_boundaries() {
+        let error = OperationError::new("k".repeat(1000), "é".repeat(1000));
+        assert_eq!((error.kind.len(), error.message.len()), (256, 256));
+        let odd = OperationError::new("kind", format!("x{}", "é".repeat(1000)));
         assert_eq!(odd.message.len(), 255);
         assert!(
-            matches!(Seen::from_text(Some(&"z".repeat(1 << 20))), Seen::Foreign(kept) if kept.len() == 1024)
+            matches!(ObservedValue::from_text(Some(&"z".repeat(1 << 20))), ObservedValue::Foreign(kept) if kept.len() == 1024)
         );
     }
 }

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use crate::client::{Argument, Function, Operation, Outcome};
+use crate::client::{ClientFunction, ClientOperation, ClientOutcome, OperationArgument};
 
 /// One client's stream of operations.
-pub trait Generator: Send {
+pub trait OperationGenerator: Send {
     /// Returns the client's next step. `now_ns` is the time since the workload started. `last` is
     /// the outcome of the previous step's operation, or `None` at the start and after a wait.
-    fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Step;
+    fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> GeneratorStep;
 }
 
 /// The next action that a generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub enum GeneratorStep {
     /// Invoke this operation.
-    Invoke(Operation),
+    Invoke(ClientOperation),
     /// Wait until this time, in ns since the workload started, then poll the generator again.
     WaitUntil(u64),
     /// The client has no more operations.
@@ -28,7 +28,7 @@ pub struct FinalRead {
     /// The node to read from.
     pub node: String,
     /// The read operation to invoke.
-    pub operation: Operation,
+    pub operation: ClientOperation,
 }
 
 /// Builds final reads with the function `read`. Every key is read, so that no lost write goes
@@ -37,7 +37,7 @@ pub struct FinalRead {
 ///
 /// Source: docs/verdicts.md, "What a run must observe".
 pub fn final_reads(
-    read: Function,
+    read: ClientFunction,
     keys: impl IntoIterator<Item = Arc<str>>,
     nodes: &[String],
 ) -> Vec<FinalRead> {
@@ -50,7 +50,7 @@ pub fn final_reads(
     pairs
         .map(|(key, node)| FinalRead {
             node: node.clone(),
-            operation: Operation::new(read, Arc::clone(key), Argument::None),
+            operation: ClientOperation::new(read, Arc::clone(key), OperationArgument::None),
         })
         .collect()
 }
@@ -61,32 +61,32 @@ mod tests {
     use std::sync::Arc;
 
     use super::final_reads;
-    use crate::client::Function;
+    use crate::client::ClientFunction;
 
-    fn check(n_keys: usize, n_nodes: usize, expected: usize) {
+    fn assert_final_reads_cover_all(n_keys: usize, n_nodes: usize, expected: usize) {
         let keys: Vec<Arc<str>> = (0..n_keys).map(|number| format!("k{number}").into()).collect();
         let nodes: Vec<String> = (0..n_nodes).map(|number| format!("n{number}")).collect();
-        let reads = final_reads(Function::Read, keys.clone(), &nodes);
+        let reads = final_reads(ClientFunction::Read, keys.clone(), &nodes);
         assert_eq!(reads.len(), expected);
         if expected > 0 {
-            let seen: BTreeSet<&str> = reads.iter().map(|read| &*read.operation.key).collect();
-            assert_eq!(seen.len(), n_keys, "every key");
-            let asked: BTreeSet<&str> = reads.iter().map(|read| read.node.as_str()).collect();
-            assert_eq!(asked.len(), n_nodes, "every node");
+            let keys_read: BTreeSet<&str> = reads.iter().map(|read| &*read.operation.key).collect();
+            assert_eq!(keys_read.len(), n_keys, "every key");
+            let nodes_read: BTreeSet<&str> = reads.iter().map(|read| read.node.as_str()).collect();
+            assert_eq!(nodes_read.len(), n_nodes, "every node");
         }
     }
 
     #[test]
     fn reads_every_key_and_asks_every_node() {
-        check(7, 3, 7);
-        check(2, 5, 5);
-        check(3, 3, 3);
-        check(1, 1, 1);
+        assert_final_reads_cover_all(7, 3, 7);
+        assert_final_reads_cover_all(2, 5, 5);
+        assert_final_reads_cover_all(3, 3, 3);
+        assert_final_reads_cover_all(1, 1, 1);
     }
 
     #[test]
-    fn reads_nothing_where_there_is_nothing_to_read_or_nobody_to_ask() {
-        check(0, 3, 0);
-        check(3, 0, 0);
+    fn there_are_no_final_reads_without_keys_or_nodes() {
+        assert_final_reads_cover_all(0, 3, 0);
+        assert_final_reads_cover_all(3, 0, 0);
     }
 }

@@ -20,13 +20,14 @@
 //! The crate uses no sockets, processes, faults, clocks or async runtime.
 #![forbid(unsafe_code)]
 
-mod chance;
 mod client;
+mod compat;
 mod generator;
 mod options;
 mod pace;
 mod request;
 mod retry;
+mod rng;
 mod rotation;
 mod stream;
 mod transaction;
@@ -34,16 +35,32 @@ mod transactions;
 mod workload;
 
 pub use client::{
-    Argument, BoxFuture, Client, ErrorNote, Function, MISMATCH, Operation, Outcome, Seen, Stamp,
+    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, MISMATCH,
+    ObservedValue, OperationArgument, OperationClient, OperationError,
 };
-pub use generator::{FinalRead, Generator, Step, final_reads};
+pub use generator::{FinalRead, GeneratorStep, OperationGenerator, final_reads};
 pub use options::Options;
-pub use request::{Ended, Request, Requests, StoreClient, Turn};
-pub use retry::{Attempts, Next, Retry};
+pub use request::{RequestGenerator, RequestResult, RequestStep, StoreClient, StoreRequest};
+pub use retry::{RetryDecision, RetryPolicy, RetryState};
 pub use transaction::{
-    CONFLICT, Micro, OVERDRAWN, Purpose, Transaction, TransactionClient, TransactionOutcome,
+    CONFLICT, ClientMicroOp, ClientTransaction, OVERDRAWN, TransactionClient, TransactionOutcome,
+    TransactionPurpose,
 };
 pub use transactions::{
-    TRANSACTION_WORKLOADS, TransactionKind, TransactionStep, TransactionStream, Transactions,
+    TRANSACTION_WORKLOADS, TransactionStep, TransactionStream, TransactionWorkload,
+    TransactionWorkloadKind,
 };
-pub use workload::{Kind, WORKLOADS, Workload, WorkloadInfo};
+pub use workload::{WORKLOADS, Workload, WorkloadInfo, WorkloadKind};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ClientFunction as Function, ClientMicroOp as Micro, ClientOperation as Operation,
+    ClientOutcome as Outcome, ClientTransaction as Transaction, GeneratorStep as Step,
+    IdempotencyKey as Stamp, ObservedValue as Seen, OperationArgument as Argument,
+    OperationClient as Client, OperationError as ErrorNote, OperationGenerator as Generator,
+    RequestGenerator as Requests, RequestResult as Ended, RequestStep as Turn,
+    RetryDecision as Next, RetryPolicy as Retry, RetryState as Attempts, StoreRequest as Request,
+    TransactionPurpose as Purpose, TransactionWorkload as Transactions,
+    TransactionWorkloadKind as TransactionKind, WorkloadKind as Kind,
+};

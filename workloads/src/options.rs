@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::retry::Retry;
+use crate::retry::RetryPolicy;
 
 /// Minimum clients per key. With fewer there is too little concurrency to expose bugs.
 const CLIENTS_PER_KEY_MIN: u32 = 3;
@@ -20,24 +20,24 @@ const CLIENTS_MAX: u32 = 1_000;
 #[serde(deny_unknown_fields)]
 pub struct Options {
     /// Number of clients.
-    #[serde(default = "usual::clients")]
+    #[serde(default = "defaults::clients")]
     pub clients: u32,
     /// Number of clients that share a key: 3 to 10, or more for transactions. If it does not divide
     /// `clients` evenly, some groups are larger.
-    #[serde(default = "usual::clients_per_key")]
+    #[serde(default = "defaults::clients_per_key")]
     pub clients_per_key: u32,
     /// Keys that one group of clients works on at a time.
-    #[serde(default = "usual::keys_at_once")]
+    #[serde(default = "defaults::keys_at_once")]
     pub keys_at_once: u32,
     /// Approximate number of operations on a key before a fresh key replaces it.
-    #[serde(default = "usual::ops_per_key")]
+    #[serde(default = "defaults::ops_per_key")]
     pub ops_per_key: u32,
     /// Total operations per second across all clients; with 0, each client starts its next
     /// operation as soon as the previous one ends.
-    #[serde(default = "usual::rate")]
+    #[serde(default = "defaults::rate")]
     pub rate: u32,
     /// Percentage of operations that are reads; the rest are updates.
-    #[serde(default = "usual::reads_percent")]
+    #[serde(default = "defaults::reads_percent")]
     pub reads_percent: u32,
     /// Percentage of register updates that are compare-and-sets; the rest are writes.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -47,8 +47,8 @@ pub struct Options {
     #[serde(default, skip_serializing_if = "is_zero")]
     pub deletes_percent: u32,
     /// How a client retries an operation that did not succeed.
-    #[serde(default, skip_serializing_if = "Retry::is_none")]
-    pub retry: Retry,
+    #[serde(default, skip_serializing_if = "RetryPolicy::is_none")]
+    pub retry: RetryPolicy,
     /// Seed that determines every operation and its timing; the plan's seed by default.
     #[serde(default)]
     pub seed: u64,
@@ -65,7 +65,7 @@ impl Default for Options {
             reads_percent: 50,
             cas_percent: 0,
             deletes_percent: 0,
-            retry: Retry::None,
+            retry: RetryPolicy::None,
             seed: 0,
         }
     }
@@ -77,16 +77,16 @@ impl Options {
     /// # Errors
     /// Returns a message with the invalid value and the allowed range.
     pub fn validate(&self) -> Result<(), String> {
-        self.validate_sharing(CLIENTS_PER_KEY_MAX)
+        self.validate_with_limit(CLIENTS_PER_KEY_MAX)
     }
 
     /// Validates with no upper limit on clients per key: transaction races need many clients on a
     /// key, and their writes do not mask each other.
     pub(crate) fn validate_for_transactions(&self) -> Result<(), String> {
-        self.validate_sharing(self.clients.max(CLIENTS_PER_KEY_MAX))
+        self.validate_with_limit(self.clients.max(CLIENTS_PER_KEY_MAX))
     }
 
-    fn validate_sharing(&self, most: u32) -> Result<(), String> {
+    fn validate_with_limit(&self, clients_per_key_max: u32) -> Result<(), String> {
         let Options {
             clients,
             clients_per_key,
@@ -99,7 +99,7 @@ impl Options {
             retry: _,
             seed: _,
         } = *self;
-        let shared = CLIENTS_PER_KEY_MIN..=most;
+        let allowed = CLIENTS_PER_KEY_MIN..=clients_per_key_max;
         let rules = [
             (
                 !(CLIENTS_PER_KEY_MIN..=CLIENTS_MAX).contains(&clients),
@@ -109,10 +109,10 @@ impl Options {
                 ),
             ),
             (
-                !shared.contains(&clients_per_key),
+                !allowed.contains(&clients_per_key),
                 format!(
                     "`clients_per_key` is {clients_per_key}; it must be from \
-                     {CLIENTS_PER_KEY_MIN} to {most} (with fewer clients there is no concurrency; \
+                     {CLIENTS_PER_KEY_MIN} to {clients_per_key_max} (with fewer clients there is no concurrency; \
                      with more, values are overwritten so often that lost writes go unnoticed)"
                 ),
             ),
@@ -149,14 +149,14 @@ impl Options {
 
     /// Returns the number of client groups: `clients / clients_per_key`, or more if a group would
     /// exceed the limit on clients per key.
-    pub(crate) fn groups(&self) -> u32 {
-        let wanted = (self.clients / self.clients_per_key).max(1);
-        wanted.max(self.clients.div_ceil(CLIENTS_PER_KEY_MAX.max(self.clients_per_key)))
+    pub(crate) fn group_count(&self) -> u32 {
+        let requested = (self.clients / self.clients_per_key).max(1);
+        requested.max(self.clients.div_ceil(CLIENTS_PER_KEY_MAX.max(self.clients_per_key)))
     }
 }
 
 /// Serde defaults for the fields that a plan omits, taken from [`Options::default`].
-mod usual {
+mod defaults {
     use super::Options;
 
     pub(super) fn clients() -> u32 {

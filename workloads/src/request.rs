@@ -1,104 +1,115 @@
 //! Unifies single operations and transactions as requests, with one generator trait and one client
 //! trait for both.
 //!
-//! [`Client`](crate::Client) and [`TransactionClient`](crate::TransactionClient) are narrower
+//! [`OperationClient`](crate::OperationClient) and [`TransactionClient`](crate::TransactionClient) are narrower
 //! traits, for programs that drive only one kind of client.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{BoxFuture, ErrorNote, Function, Operation, Outcome, Seen, Stamp};
-use crate::generator::{Generator, Step};
-use crate::transaction::Transaction;
+use crate::client::{
+    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
+    OperationError,
+};
+use crate::generator::{GeneratorStep, OperationGenerator};
+use crate::transaction::ClientTransaction;
 use crate::transactions::{TransactionStep, TransactionStream};
 
 /// A single operation or a transaction. Cloning is cheap, because the keys are shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
+pub enum StoreRequest {
     /// An operation on one object.
-    Operation(Operation),
+    Operation(ClientOperation),
     /// Micro-operations that execute atomically.
-    Transaction(Transaction),
+    Transaction(ClientTransaction),
 }
 
-impl From<Operation> for Request {
-    fn from(operation: Operation) -> Request {
-        Request::Operation(operation)
+impl From<ClientOperation> for StoreRequest {
+    fn from(operation: ClientOperation) -> StoreRequest {
+        StoreRequest::Operation(operation)
     }
 }
 
-impl From<Transaction> for Request {
-    fn from(transaction: Transaction) -> Request {
-        Request::Transaction(transaction)
+impl From<ClientTransaction> for StoreRequest {
+    fn from(transaction: ClientTransaction) -> StoreRequest {
+        StoreRequest::Transaction(transaction)
     }
 }
 
-impl From<&Operation> for Request {
-    fn from(operation: &Operation) -> Request {
-        Request::Operation(operation.clone())
+impl From<&ClientOperation> for StoreRequest {
+    fn from(operation: &ClientOperation) -> StoreRequest {
+        StoreRequest::Operation(operation.clone())
     }
 }
 
-impl From<&Request> for Request {
-    fn from(request: &Request) -> Request {
+impl From<&StoreRequest> for StoreRequest {
+    fn from(request: &StoreRequest) -> StoreRequest {
         request.clone()
     }
 }
 
-impl fmt::Display for Request {
+impl fmt::Display for StoreRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Request::Operation(operation) => operation.fmt(f),
-            Request::Transaction(transaction) => transaction.fmt(f),
+            StoreRequest::Operation(operation) => operation.fmt(f),
+            StoreRequest::Transaction(transaction) => transaction.fmt(f),
         }
     }
 }
 
-impl Request {
+impl StoreRequest {
     /// Returns whether the request leaves the store unchanged, whatever its outcome.
-    pub fn changes_nothing(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         match self {
-            Request::Operation(operation) => operation.f.changes_nothing(),
-            Request::Transaction(transaction) => transaction.changes_nothing(),
+            StoreRequest::Operation(operation) => operation.f.is_read_only(),
+            StoreRequest::Transaction(transaction) => transaction.is_read_only(),
         }
     }
 
     /// Returns the request's first key, or `None` for an empty transaction.
     pub fn key(&self) -> Option<&Arc<str>> {
         match self {
-            Request::Operation(operation) => Some(&operation.key),
-            Request::Transaction(transaction) => transaction.micros().first().map(|it| it.key()),
+            StoreRequest::Operation(operation) => Some(&operation.key),
+            StoreRequest::Transaction(transaction) => {
+                transaction.micro_ops().first().map(|it| it.key())
+            }
         }
     }
 
     /// Iterates over the keys that the request writes.
-    pub fn written(&self) -> impl Iterator<Item = &Arc<str>> {
+    pub fn written_keys(&self) -> impl Iterator<Item = &Arc<str>> {
         let (operation, transaction) = match self {
-            Request::Operation(operation) => (Some(operation), None),
-            Request::Transaction(transaction) => (None, Some(transaction)),
+            StoreRequest::Operation(operation) => (Some(operation), None),
+            StoreRequest::Transaction(transaction) => (None, Some(transaction)),
         };
-        let one = operation.filter(|it| !it.f.changes_nothing()).map(|it| &it.key);
-        one.into_iter().chain(transaction.into_iter().flat_map(Transaction::written))
+        let operation_key = operation.filter(|it| !it.f.is_read_only()).map(|it| &it.key);
+        operation_key
+            .into_iter()
+            .chain(transaction.into_iter().flat_map(ClientTransaction::written_keys))
     }
 
     /// Returns a copy of the request with `prefix` prepended to every key.
-    pub fn prefixed(&self, prefix: &str) -> Request {
+    pub fn prefixed(&self, prefix: &str) -> StoreRequest {
         match self {
-            Request::Operation(operation) => Request::Operation(Operation {
+            StoreRequest::Operation(operation) => StoreRequest::Operation(ClientOperation {
                 key: format!("{prefix}{}", operation.key).into(),
                 ..operation.clone()
             }),
-            Request::Transaction(transaction) => Request::Transaction(transaction.prefixed(prefix)),
+            StoreRequest::Transaction(transaction) => {
+                StoreRequest::Transaction(transaction.prefixed(prefix))
+            }
         }
     }
 
     /// Returns whether the history records each attempt as a separate operation when the store
     /// cannot deduplicate retries.
-    pub fn has_attempts_apart(&self) -> bool {
+    pub fn records_attempts_separately(&self) -> bool {
         match self {
-            Request::Operation(operation) => matches!(operation.f, Function::Write | Function::Cas),
-            Request::Transaction(_) => true,
+            StoreRequest::Operation(operation) => {
+                matches!(operation.f, ClientFunction::Write | ClientFunction::Cas)
+            }
+            StoreRequest::Transaction(_) => true,
         }
     }
 
@@ -106,25 +117,25 @@ impl Request {
     ///
     /// # Errors
     /// Returns an `unsupported` error for a transaction, as a store without transactions would.
-    pub fn operation(&self) -> Result<&Operation, ErrorNote> {
+    pub fn operation(&self) -> Result<&ClientOperation, OperationError> {
         match self {
-            Request::Operation(operation) => Ok(operation),
-            Request::Transaction(_) => {
-                Err(ErrorNote::new("unsupported", "the store does not support transactions"))
+            StoreRequest::Operation(operation) => Ok(operation),
+            StoreRequest::Transaction(_) => {
+                Err(OperationError::new("unsupported", "the store does not support transactions"))
             }
         }
     }
 }
 
 /// The outcome of a request and, for a transaction, the value that each micro-operation observed.
-pub type Ended = (Outcome, Vec<Seen>);
+pub type RequestResult = (ClientOutcome, Vec<ObservedValue>);
 
 /// A connection that issues requests one at a time.
 ///
 /// A request has two phases, and only `perform` is timed in the history: connecting and encoding
 /// would widen the interval, which hides violations. A client never resends a request on its own,
 /// because a resent write takes effect twice. To retry, the caller repeats both phases, with the
-/// same [`Stamp`] if the store should deduplicate.
+/// same [`IdempotencyKey`] if the store should deduplicate.
 ///
 /// Dropping a returned future abandons the request; the runner then calls [`StoreClient::abandon`].
 pub trait StoreClient: Send {
@@ -134,10 +145,10 @@ pub trait StoreClient: Send {
     /// An error is a definite failure: nothing was sent.
     fn prepare<'a>(
         &'a mut self,
-        request: &'a Request,
-        stamp: Stamp,
+        request: &'a StoreRequest,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>>;
+    ) -> BoxFuture<'a, Result<(), OperationError>>;
 
     /// Sends the prepared request and awaits its reply. The runner reads the clock immediately
     /// before and after.
@@ -145,7 +156,11 @@ pub trait StoreClient: Send {
     /// Return `Failed` only if the request certainly had no effect. Once any byte of a write may
     /// have been sent, the write is `Unknown` until a reply says otherwise. A read may be `Unknown`
     /// too: the runner knows that it changed nothing.
-    fn perform<'a>(&'a mut self, request: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended>;
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult>;
 
     /// Returns the name of the connected node. Called between `prepare` and `perform`.
     fn node(&self) -> &str;
@@ -157,9 +172,9 @@ pub trait StoreClient: Send {
 
 /// The next action that a request generator gives its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Turn {
+pub enum RequestStep {
     /// Send this request.
-    Ask(Request),
+    Ask(StoreRequest),
     /// Wait until this time, in ns since the workload started.
     WaitUntil(u64),
     /// The client has no more requests.
@@ -167,28 +182,28 @@ pub enum Turn {
 }
 
 /// One client's stream of requests.
-pub trait Requests: Send {
+pub trait RequestGenerator: Send {
     /// Returns the client's next step. `now_ns` is the time since the workload started. `last` is
     /// the outcome of the previous step's request, or `None` at the start and after a wait.
-    fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn;
+    fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep;
 }
 
-impl Requests for Box<dyn Generator> {
-    fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn {
+impl RequestGenerator for Box<dyn OperationGenerator> {
+    fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep {
         match (**self).next(now_ns, last) {
-            Step::Invoke(operation) => Turn::Ask(operation.into()),
-            Step::WaitUntil(due_ns) => Turn::WaitUntil(due_ns),
-            Step::Done => Turn::Done,
+            GeneratorStep::Invoke(operation) => RequestStep::Ask(operation.into()),
+            GeneratorStep::WaitUntil(due_ns) => RequestStep::WaitUntil(due_ns),
+            GeneratorStep::Done => RequestStep::Done,
         }
     }
 }
 
-impl Requests for TransactionStream {
-    fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn {
-        last.into_iter().for_each(|last| self.learn(last));
+impl RequestGenerator for TransactionStream {
+    fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep {
+        last.into_iter().for_each(|last| self.record_outcome(last));
         match TransactionStream::next(self, now_ns) {
-            TransactionStep::Invoke(transaction) => Turn::Ask(transaction.into()),
-            TransactionStep::WaitUntil(due_ns) => Turn::WaitUntil(due_ns),
+            TransactionStep::Invoke(transaction) => RequestStep::Ask(transaction.into()),
+            TransactionStep::WaitUntil(due_ns) => RequestStep::WaitUntil(due_ns),
         }
     }
 }

@@ -13,12 +13,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{ErrorNote, MISMATCH, Outcome};
+use crate::client::{ClientOutcome, MISMATCH, OperationError};
 
 /// How a client retries an operation that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Retry {
+#[schemars(rename = "Retry")]
+pub enum RetryPolicy {
     /// Never retry: at most once.
     #[default]
     None,
@@ -28,10 +29,10 @@ pub enum Retry {
     Idempotent,
 }
 
-impl Retry {
+impl RetryPolicy {
     /// Returns whether the policy never retries.
     pub fn is_none(&self) -> bool {
-        *self == Retry::None
+        *self == RetryPolicy::None
     }
 }
 
@@ -43,26 +44,26 @@ const ATTEMPTS_MAX: u32 = 5;
 const ATTEMPTS_IN_DOUBT_MAX: u32 = 30;
 
 /// Upper bound of the first backoff. The bound doubles with each attempt.
-const PAUSE_NS_FIRST: u64 = 10_000_000;
+const FIRST_BACKOFF_NS: u64 = 10_000_000;
 
 /// Cap on the backoff, on the order of an election timeout.
-const PAUSE_NS_MAX: u64 = 200_000_000;
+const BACKOFF_NS_MAX: u64 = 200_000_000;
 
 /// The retry state of one operation.
 #[derive(Debug, Clone)]
-pub struct Attempts {
-    retry: Retry,
-    patience_ns: u64,
-    made: u32,
+pub struct RetryState {
+    retry: RetryPolicy,
+    timeout_ns: u64,
+    n_attempts: u32,
     /// The error of the first attempt with an unknown outcome.
-    unknown: Option<ErrorNote>,
+    first_unknown: Option<OperationError>,
 }
 
 /// The decision after an attempt: finish or retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Next {
+pub enum RetryDecision {
     /// The operation is complete, with this outcome.
-    End(Outcome),
+    End(ClientOutcome),
     /// Retry after a random backoff. Full jitter keeps clients that failed together from retrying
     /// together.
     Again {
@@ -71,45 +72,49 @@ pub enum Next {
     },
 }
 
-impl Attempts {
+impl RetryState {
     /// Creates the state for a new operation. Retries stop `timeout_ns` after the first attempt
     /// began.
-    pub fn new(retry: Retry, patience_ns: u64) -> Attempts {
-        Attempts { retry, patience_ns, made: 0, unknown: None }
+    pub fn new(retry: RetryPolicy, timeout_ns: u64) -> RetryState {
+        RetryState { retry, timeout_ns, n_attempts: 0, first_unknown: None }
     }
 
     /// Returns the number of attempts recorded so far.
-    pub fn made(&self) -> u32 {
-        self.made
+    pub fn attempt_count(&self) -> u32 {
+        self.n_attempts
     }
 
     /// Records an attempt's outcome, `elapsed_ns` after the first attempt began, and decides
     /// whether to retry. A compare-and-set mismatch is final.
-    pub fn after(&mut self, outcome: Outcome, elapsed_ns: u64) -> Next {
-        self.made += 1;
+    pub fn record_attempt(&mut self, outcome: ClientOutcome, elapsed_ns: u64) -> RetryDecision {
+        self.n_attempts += 1;
         let is_final = match &outcome {
-            Outcome::Ok(_) => true,
-            Outcome::Failed(note) => note.kind == MISMATCH,
-            Outcome::Unknown(note) => {
-                self.unknown.get_or_insert_with(|| note.clone());
+            ClientOutcome::Ok(_) => true,
+            ClientOutcome::Failed(error) => error.kind == MISMATCH,
+            ClientOutcome::Unknown(error) => {
+                self.first_unknown.get_or_insert_with(|| error.clone());
                 false
             }
         };
-        let is_in_doubt = self.retry == Retry::Idempotent && self.unknown.is_some();
-        let most = if is_in_doubt { ATTEMPTS_IN_DOUBT_MAX } else { ATTEMPTS_MAX };
-        if is_final || self.retry.is_none() || self.made >= most || elapsed_ns >= self.patience_ns {
-            return Next::End(self.settled(outcome));
+        let is_in_doubt = self.retry == RetryPolicy::Idempotent && self.first_unknown.is_some();
+        let attempts_max = if is_in_doubt { ATTEMPTS_IN_DOUBT_MAX } else { ATTEMPTS_MAX };
+        if is_final
+            || self.retry.is_none()
+            || self.n_attempts >= attempts_max
+            || elapsed_ns >= self.timeout_ns
+        {
+            return RetryDecision::End(self.final_outcome(outcome));
         }
-        let bound_ns = PAUSE_NS_FIRST << (self.made - 1).min(16);
-        Next::Again { pause_ns_max: bound_ns.min(PAUSE_NS_MAX) }
+        let bound_ns = FIRST_BACKOFF_NS << (self.n_attempts - 1).min(16);
+        RetryDecision::Again { pause_ns_max: bound_ns.min(BACKOFF_NS_MAX) }
     }
 
     /// Returns the operation's outcome, given that of its last attempt. If an earlier attempt may
     /// have taken effect, a later failure counts as unknown. So does a failed compare-and-set,
     /// which may have seen the earlier attempt's value.
-    fn settled(&mut self, last: Outcome) -> Outcome {
-        match (last, self.unknown.take()) {
-            (Outcome::Failed(_), Some(unknown)) => Outcome::Unknown(unknown),
+    fn final_outcome(&mut self, last: ClientOutcome) -> ClientOutcome {
+        match (last, self.first_unknown.take()) {
+            (ClientOutcome::Failed(_), Some(unknown)) => ClientOutcome::Unknown(unknown),
             (last, _) => last,
         }
     }
@@ -117,22 +122,22 @@ impl Attempts {
 
 #[cfg(test)]
 mod tests {
-    use super::{ATTEMPTS_MAX, Attempts, Next, Retry};
-    use crate::client::{ErrorNote, Outcome, Seen};
+    use super::{ATTEMPTS_MAX, RetryDecision, RetryPolicy, RetryState};
+    use crate::client::{ClientOutcome, ObservedValue, OperationError};
 
-    fn failed() -> Outcome {
-        Outcome::Failed(ErrorNote::new("not-leader", ""))
+    fn failed() -> ClientOutcome {
+        ClientOutcome::Failed(OperationError::new("not-leader", ""))
     }
 
-    fn unknown() -> Outcome {
-        Outcome::Unknown(ErrorNote::new("timeout", ""))
+    fn unknown() -> ClientOutcome {
+        ClientOutcome::Unknown(OperationError::new("timeout", ""))
     }
 
     /// Feeds `outcomes` to the policy and returns the final outcome and the number of attempts.
-    fn end(retry: Retry, outcomes: &[Outcome]) -> (Outcome, usize) {
-        let mut attempts = Attempts::new(retry, u64::MAX);
+    fn run_attempts(retry: RetryPolicy, outcomes: &[ClientOutcome]) -> (ClientOutcome, usize) {
+        let mut attempts = RetryState::new(retry, u64::MAX);
         for (number, outcome) in (1..).zip(outcomes) {
-            if let Next::End(outcome) = attempts.after(outcome.clone(), 0) {
+            if let RetryDecision::End(outcome) = attempts.record_attempt(outcome.clone(), 0) {
                 return (outcome, number);
             }
         }
@@ -141,53 +146,68 @@ mod tests {
 
     #[test]
     fn without_a_policy_every_outcome_is_final() {
-        for outcome in [Outcome::Ok(Seen::Nothing), failed(), unknown()] {
-            assert_eq!(end(Retry::None, std::slice::from_ref(&outcome)), (outcome.clone(), 1));
+        for outcome in [ClientOutcome::Ok(ObservedValue::Nothing), failed(), unknown()] {
+            assert_eq!(
+                run_attempts(RetryPolicy::None, std::slice::from_ref(&outcome)),
+                (outcome.clone(), 1)
+            );
         }
     }
 
     #[test]
-    fn asks_again_until_it_succeeds() {
-        for retry in [Retry::Blind, Retry::Idempotent] {
+    fn retries_until_success() {
+        for retry in [RetryPolicy::Blind, RetryPolicy::Idempotent] {
             assert_eq!(
-                end(retry, &[failed(), unknown(), failed(), Outcome::Ok(Seen::Nothing)]),
-                (Outcome::Ok(Seen::Nothing), 4)
+                run_attempts(
+                    retry,
+                    &[failed(), unknown(), failed(), ClientOutcome::Ok(ObservedValue::Nothing)]
+                ),
+                (ClientOutcome::Ok(ObservedValue::Nothing), 4)
             );
         }
     }
 
     #[test]
     fn a_failure_after_an_attempt_that_may_have_happened_stays_unknown() {
-        let mismatch = Outcome::Failed(ErrorNote::mismatch(Seen::Number(3)));
-        assert_eq!(end(Retry::Idempotent, &[unknown(), mismatch.clone()]), (unknown(), 2));
-        assert_eq!(end(Retry::Idempotent, &[failed(), mismatch.clone()]), (mismatch, 2));
+        let mismatch = ClientOutcome::Failed(OperationError::mismatch(ObservedValue::Number(3)));
+        assert_eq!(
+            run_attempts(RetryPolicy::Idempotent, &[unknown(), mismatch.clone()]),
+            (unknown(), 2)
+        );
+        assert_eq!(
+            run_attempts(RetryPolicy::Idempotent, &[failed(), mismatch.clone()]),
+            (mismatch, 2)
+        );
         let most = vec![failed(); ATTEMPTS_MAX as usize];
-        assert_eq!(end(Retry::Blind, &most), (failed(), most.len()));
+        assert_eq!(run_attempts(RetryPolicy::Blind, &most), (failed(), most.len()));
         let mut one_unknown = most;
         one_unknown[0] = unknown();
-        assert_eq!(end(Retry::Blind, &one_unknown), (unknown(), one_unknown.len()));
+        assert_eq!(run_attempts(RetryPolicy::Blind, &one_unknown), (unknown(), one_unknown.len()));
     }
 
     #[test]
     fn an_operation_in_doubt_outlasts_the_refusals_of_an_election() {
         let mut outcomes = vec![unknown()];
         outcomes.extend(vec![failed(); 12]);
-        outcomes.push(Outcome::Ok(Seen::Nothing));
-        assert_eq!(end(Retry::Idempotent, &outcomes), (Outcome::Ok(Seen::Nothing), 14));
+        outcomes.push(ClientOutcome::Ok(ObservedValue::Nothing));
+        assert_eq!(
+            run_attempts(RetryPolicy::Idempotent, &outcomes),
+            (ClientOutcome::Ok(ObservedValue::Nothing), 14)
+        );
     }
 
     #[test]
-    fn gives_up_when_its_patience_ends() {
-        let mut attempts = Attempts::new(Retry::Blind, 100);
-        assert!(matches!(attempts.after(unknown(), 99), Next::Again { .. }));
-        assert_eq!(attempts.after(failed(), 100), Next::End(unknown()));
+    fn gives_up_after_the_timeout() {
+        let mut attempts = RetryState::new(RetryPolicy::Blind, 100);
+        assert!(matches!(attempts.record_attempt(unknown(), 99), RetryDecision::Again { .. }));
+        assert_eq!(attempts.record_attempt(failed(), 100), RetryDecision::End(unknown()));
     }
 
     #[test]
     fn pauses_grow_up_to_a_bound() {
-        let mut attempts = Attempts::new(Retry::Blind, u64::MAX);
+        let mut attempts = RetryState::new(RetryPolicy::Blind, u64::MAX);
         let mut bounds = Vec::new();
-        while let Next::Again { pause_ns_max } = attempts.after(failed(), 0) {
+        while let RetryDecision::Again { pause_ns_max } = attempts.record_attempt(failed(), 0) {
             bounds.push(pause_ns_max / 1_000_000);
         }
         assert_eq!(bounds, [10, 20, 40, 80]);

@@ -9,112 +9,114 @@
 
 use std::ops::Range;
 
-use crate::chance::Draws;
 use crate::options::Options;
+use crate::rng::SeekableRng;
 
 /// The schedule by which one client group replaces its keys.
 #[derive(Debug, Clone)]
-pub(crate) struct Rotation {
+pub(crate) struct KeyRotation {
     /// Index of the client group.
     group: u64,
-    groups: u64,
-    places: Vec<Place>,
+    n_groups: u64,
+    slots: Vec<RotationSlot>,
 }
 
 /// A position in the rotation that holds one key at a time.
 #[derive(Debug, Clone)]
-struct Place {
+struct RotationSlot {
     /// Index among the group's slots with the same key lifetime.
-    number: u64,
+    index: u64,
     /// Number of slots in the group with this key lifetime.
-    of: u64,
+    n_slots: u64,
     /// Phase offset in counts, which staggers key replacement.
-    ahead: u64,
+    phase: u64,
     /// Lifetime of a key, in operation counts of one client.
-    life: u64,
+    lifetime: u64,
     /// First character of the key names.
     prefix: char,
 }
 
 /// The settings for keys that live longer than ordinary ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Lasting {
+pub(crate) struct LongLivedKeys {
     /// Number of long-lived keys that a group uses at once.
     pub(crate) keys: u32,
     /// Lifetime as a multiple of an ordinary key's lifetime.
-    pub(crate) lives: u64,
+    pub(crate) lifetime_factor: u64,
 }
 
 /// Consecutively numbered clients that share keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Group {
+pub(crate) struct ClientGroup {
     /// Index of the group, from 0.
     pub(crate) number: u32,
     /// Indexes of the clients in the group.
     pub(crate) members: Range<u32>,
 }
 
-impl Group {
+impl ClientGroup {
     /// Returns the group that `client` belongs to.
-    pub(crate) fn of(options: &Options, client: u32) -> Group {
-        let (clients, groups) = (u64::from(options.clients), u64::from(options.groups()));
+    pub(crate) fn for_client(options: &Options, client: u32) -> ClientGroup {
+        let (clients, groups) = (u64::from(options.clients), u64::from(options.group_count()));
         let group = |client: u32| u64::from(client) * groups / clients;
         let number = group(client);
         let first = (0..client).rev().take_while(|other| group(*other) == number).last();
-        let behind = (client..options.clients).find(|other| group(*other) != number);
-        Group {
+        let end = (client..options.clients).find(|other| group(*other) != number);
+        ClientGroup {
             number: u32::try_from(number).expect("there are fewer groups than clients"),
-            members: first.unwrap_or(client)..behind.unwrap_or(options.clients),
+            members: first.unwrap_or(client)..end.unwrap_or(options.clients),
         }
     }
 }
 
-impl Rotation {
+impl KeyRotation {
     /// Returns the number of keys that the group uses at once.
-    pub(crate) fn places(&self) -> usize {
-        self.places.len()
+    pub(crate) fn slot_count(&self) -> usize {
+        self.slots.len()
     }
 
-    pub(crate) fn new(options: &Options, lasting: Lasting, client: u32) -> Rotation {
-        let groups = u64::from(options.groups());
-        let Group { number: first, members } = Group::of(options, client);
+    pub(crate) fn new(options: &Options, long_lived: LongLivedKeys, client: u32) -> KeyRotation {
+        let groups = u64::from(options.group_count());
+        let ClientGroup { number: first, members } = ClientGroup::for_client(options, client);
         let (group, members) = (u64::from(first), members.len() as u64);
-        let (n_ordinary, n_lasting) = (u64::from(options.keys_at_once), u64::from(lasting.keys));
+        let (n_ordinary, n_lasting) = (u64::from(options.keys_at_once), u64::from(long_lived.keys));
         let operations = u64::from(options.ops_per_key) * (n_ordinary + n_lasting);
-        let life = operations.div_ceil(members);
-        let shift = Draws::new(options.seed, "register.rotation", first).below(0, life);
-        let ordinary = (0..n_ordinary).map(|number| Place {
-            number,
-            of: n_ordinary,
-            ahead: (shift + number * life / n_ordinary) % life,
-            life,
+        let lifetime = operations.div_ceil(members);
+        let shift =
+            SeekableRng::new(options.seed, "register.rotation", first).sample_at(0, lifetime);
+        let ordinary = (0..n_ordinary).map(|number| RotationSlot {
+            index: number,
+            n_slots: n_ordinary,
+            phase: (shift + number * lifetime / n_ordinary) % lifetime,
+            lifetime,
             prefix: 'k',
         });
-        let lasting = (0..n_lasting).map(|number| Place {
-            number,
-            of: n_lasting,
-            ahead: 0,
-            life: life * lasting.lives,
+        let long_lived = (0..n_lasting).map(|number| RotationSlot {
+            index: number,
+            n_slots: n_lasting,
+            phase: 0,
+            lifetime: lifetime * long_lived.lifetime_factor,
             prefix: 's',
         });
-        Rotation { group, groups, places: ordinary.chain(lasting).collect() }
+        KeyRotation { group, n_groups: groups, slots: ordinary.chain(long_lived).collect() }
     }
 
     /// Returns the group's index, which also selects its random stream.
-    pub(crate) fn number(&self) -> u32 {
+    pub(crate) fn group_index(&self) -> u32 {
         u32::try_from(self.group).expect("there are fewer groups than clients")
     }
 
     /// Returns the number of the key in `slot` at `count`. For a given prefix, each number belongs
     /// to one slot of one group.
-    pub(crate) fn key_number(&self, place: usize, count: u64) -> u64 {
-        let Place { number, of, ahead, life, .. } = self.places[place];
+    pub(crate) fn key_number(&self, slot: usize, count: u64) -> u64 {
+        let RotationSlot { index: number, n_slots: of, phase: ahead, lifetime: life, .. } =
+            self.slots[slot];
         let generation = (count + ahead) / life;
-        (generation * self.groups + self.group) * of + number
+        (generation * self.n_groups + self.group) * of + number
     }
 
     /// Returns the name of key `number` in `slot`.
-    pub(crate) fn key_name(&self, place: usize, number: u64) -> String {
-        format!("{}{number}", self.places[place].prefix)
+    pub(crate) fn key_name(&self, slot: usize, number: u64) -> String {
+        format!("{}{number}", self.slots[slot].prefix)
     }
 }

@@ -5,146 +5,170 @@
 //! masks a lost one. Keys live for only a few hundred operations, which keeps the history around a
 //! violation small.
 //!
-//! An operation is a function of (seed, client, count), and [`Pace`] decides which count is due.
+//! An operation is a function of (seed, client, count), and [`ClientPacer`] decides which count is due.
 //! The only feedback from the store is the expected value of a compare-and-set, which is the value
 //! that this client last observed.
 
 use std::sync::Arc;
 
-use crate::chance::Draws;
-use crate::client::{Argument, Function, Operation, Outcome, Seen};
-use crate::generator::{Generator, Step};
+use crate::client::{
+    ClientFunction, ClientOperation, ClientOutcome, ObservedValue, OperationArgument,
+};
+use crate::generator::{GeneratorStep, OperationGenerator};
 use crate::options::Options;
-use crate::pace::{Due, Pace};
-use crate::rotation::{Lasting, Rotation};
-use crate::workload::Kind;
+use crate::pace::{ClientPacer, NextDue};
+use crate::rng::SeekableRng;
+use crate::rotation::{KeyRotation, LongLivedKeys};
+use crate::workload::WorkloadKind;
 
 /// The key that currently occupies a slot of the rotation.
 #[derive(Debug, Clone)]
-struct Standing {
+struct ActiveKey {
     number: u64,
     name: Arc<str>,
     /// The value that this client last observed; `None` if it knows of no write.
-    seen: Option<i64>,
+    last_value: Option<i64>,
 }
 
 /// The operation generator of one client.
-pub(crate) struct Stream {
-    kind: Kind,
+pub(crate) struct OperationStream {
+    kind: WorkloadKind,
     client: u64,
     clients: u64,
     reads_percent: u64,
     cas_percent: u64,
     deletes_percent: u64,
-    pace: Pace,
-    rotation: Rotation,
-    functions: Draws,
-    changes: Draws,
-    places: Draws,
+    pace: ClientPacer,
+    rotation: KeyRotation,
+    function_rng: SeekableRng,
+    update_rng: SeekableRng,
+    slot_rng: SeekableRng,
     /// The key last used in each slot.
-    standing: Vec<Option<Standing>>,
+    active_keys: Vec<Option<ActiveKey>>,
     /// The key slot and the operation of the last invocation.
-    asked: Option<(usize, Operation)>,
+    last_invoked: Option<(usize, ClientOperation)>,
 }
 
-impl Stream {
-    pub(crate) fn new(kind: Kind, options: &Options, lasting: Lasting, client: u32) -> Stream {
+impl OperationStream {
+    pub(crate) fn new(
+        kind: WorkloadKind,
+        options: &Options,
+        long_lived: LongLivedKeys,
+        client: u32,
+    ) -> OperationStream {
         let clients = u64::from(options.clients);
-        let rotation = Rotation::new(options, lasting, client);
-        Stream {
+        let rotation = KeyRotation::new(options, long_lived, client);
+        OperationStream {
             kind,
             client: u64::from(client),
             clients,
             reads_percent: u64::from(options.reads_percent),
             cas_percent: u64::from(options.cas_percent),
             deletes_percent: u64::from(options.deletes_percent),
-            pace: Pace::new(options, rotation.number(), client),
-            standing: vec![None; rotation.places()],
+            pace: ClientPacer::new(options, rotation.group_index(), client),
+            active_keys: vec![None; rotation.slot_count()],
             // All workloads use the `register.` names. Renaming them would change every seeded run.
-            functions: Draws::new(options.seed, "register.function", client),
-            changes: Draws::new(options.seed, "register.change", client),
-            places: Draws::new(options.seed, "register.place", client),
+            function_rng: SeekableRng::new(options.seed, "register.function", client),
+            update_rng: SeekableRng::new(options.seed, "register.change", client),
+            slot_rng: SeekableRng::new(options.seed, "register.place", client),
             rotation,
-            asked: None,
+            last_invoked: None,
         }
     }
 
-    pub(crate) fn operation(&mut self, count: u64) -> Operation {
-        self.placed(count).1
+    pub(crate) fn operation_at(&mut self, count: u64) -> ClientOperation {
+        self.slot_and_operation_at(count).1
     }
 
     /// Returns the key slot and the operation for `count`.
-    fn placed(&mut self, count: u64) -> (usize, Operation) {
-        let place = self.places.below(count, self.rotation.places() as u64);
-        let place = usize::try_from(place).expect("a place is below the number of keys at once");
-        let number = self.rotation.key_number(place, count);
-        let known = self.standing[place].take().filter(|known| known.number == number);
-        let known = known.unwrap_or_else(|| Standing {
+    fn slot_and_operation_at(&mut self, count: u64) -> (usize, ClientOperation) {
+        let slot = self.slot_rng.sample_at(count, self.rotation.slot_count() as u64);
+        let slot = usize::try_from(slot).expect("a place is below the number of keys at once");
+        let number = self.rotation.key_number(slot, count);
+        let active_key =
+            self.active_keys[slot].take().filter(|active_key| active_key.number == number);
+        let active_key = active_key.unwrap_or_else(|| ActiveKey {
             number,
-            name: self.rotation.key_name(place, number).into(),
-            seen: None,
+            name: self.rotation.key_name(slot, number).into(),
+            last_value: None,
         });
-        let (key, seen) = (Arc::clone(&known.name), known.seen);
-        self.standing[place] = Some(known);
-        if self.functions.below(count, 100) < self.reads_percent {
-            return (place, Operation::new(self.kind.read(), key, Argument::None));
+        let (key, expected) = (Arc::clone(&active_key.name), active_key.last_value);
+        self.active_keys[slot] = Some(active_key);
+        if self.function_rng.sample_at(count, 100) < self.reads_percent {
+            return (slot, ClientOperation::new(self.kind.read(), key, OperationArgument::None));
         }
         // The value encodes the client and the count. It is never 0, which buggy stores often
         // return.
         let unique = count * self.clients + self.client + 1;
         let unique = i64::try_from(unique).expect("a count is a moment of the run in slots");
-        let change = self.changes.below(count, 100);
-        if change < self.cas_percent {
-            return (place, Operation::new(Function::Cas, key, Argument::Pair(seen, unique)));
+        let update_roll = self.update_rng.sample_at(count, 100);
+        if update_roll < self.cas_percent {
+            return (
+                slot,
+                ClientOperation::new(
+                    ClientFunction::Cas,
+                    key,
+                    OperationArgument::Pair(expected, unique),
+                ),
+            );
         }
-        if change < self.cas_percent + self.deletes_percent {
-            return (place, Operation::new(Function::Write, key, Argument::None));
+        if update_roll < self.cas_percent + self.deletes_percent {
+            return (
+                slot,
+                ClientOperation::new(ClientFunction::Write, key, OperationArgument::None),
+            );
         }
-        (place, self.kind.change(key, unique))
+        (slot, self.kind.update_operation(key, unique))
     }
 
     /// Updates the last observed value of the previous operation's key from its outcome.
-    fn learn(&mut self, last: &Outcome) {
-        let Some((place, operation)) = self.asked.take() else { return };
-        let Some(standing) =
-            self.standing[place].as_mut().filter(|standing| standing.name == operation.key)
+    fn record_outcome(&mut self, last: &ClientOutcome) {
+        let Some((slot, operation)) = self.last_invoked.take() else { return };
+        let Some(active_key) =
+            self.active_keys[slot].as_mut().filter(|active_key| active_key.name == operation.key)
         else {
             return;
         };
         let seen = match (last, operation.argument) {
-            (Outcome::Ok(_), Argument::Value(new) | Argument::Pair(_, new)) => Some(new),
-            (Outcome::Ok(seen), Argument::None) => number(seen),
-            (Outcome::Failed(note), _) => note.seen.as_ref().and_then(number),
+            (
+                ClientOutcome::Ok(_),
+                OperationArgument::Value(new) | OperationArgument::Pair(_, new),
+            ) => Some(new),
+            (ClientOutcome::Ok(seen), OperationArgument::None) => as_number(seen),
+            (ClientOutcome::Failed(error), _) => error.seen.as_ref().and_then(as_number),
             // The write may have taken effect. A later compare-and-set that expects it reveals
             // whether it did.
-            (Outcome::Unknown(_), Argument::Value(new) | Argument::Pair(_, new)) => Some(new),
-            (Outcome::Unknown(_), Argument::None) => None,
+            (
+                ClientOutcome::Unknown(_),
+                OperationArgument::Value(new) | OperationArgument::Pair(_, new),
+            ) => Some(new),
+            (ClientOutcome::Unknown(_), OperationArgument::None) => None,
         };
-        standing.seen = seen.or(standing.seen);
+        active_key.last_value = seen.or(active_key.last_value);
     }
 
-    fn invoke(&mut self, count: u64) -> Step {
-        let (place, operation) = self.placed(count);
-        self.asked = Some((place, operation.clone()));
-        Step::Invoke(operation)
-    }
-}
-
-fn number(seen: &Seen) -> Option<i64> {
-    match seen {
-        Seen::Number(number) => Some(*number),
-        Seen::Nothing | Seen::List(_) | Seen::Foreign(_) => None,
+    fn invoke(&mut self, count: u64) -> GeneratorStep {
+        let (slot, operation) = self.slot_and_operation_at(count);
+        self.last_invoked = Some((slot, operation.clone()));
+        GeneratorStep::Invoke(operation)
     }
 }
 
-impl Generator for Stream {
-    fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Step {
+fn as_number(observed: &ObservedValue) -> Option<i64> {
+    match observed {
+        ObservedValue::Number(number) => Some(*number),
+        ObservedValue::Nothing | ObservedValue::List(_) | ObservedValue::Foreign(_) => None,
+    }
+}
+
+impl OperationGenerator for OperationStream {
+    fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> GeneratorStep {
         if let Some(last) = last {
-            self.learn(last);
+            self.record_outcome(last);
         }
-        match self.pace.next(now_ns) {
-            Due::Now(count) => self.invoke(count),
-            Due::At(due_ns) => Step::WaitUntil(due_ns),
+        match self.pace.poll(now_ns) {
+            NextDue::Now(count) => self.invoke(count),
+            NextDue::At(due_ns) => GeneratorStep::WaitUntil(due_ns),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::client::{BoxFuture, ErrorNote, Outcome, Seen, Stamp};
+use crate::client::{BoxFuture, ClientOutcome, IdempotencyKey, ObservedValue, OperationError};
 
 /// The error kind of a transaction that conflicted with another. The store did respond, so trying
 /// another node would not help.
@@ -19,7 +19,7 @@ pub const OVERDRAWN: &str = "overdrawn";
 /// One micro-operation of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Micro {
+pub enum ClientMicroOp {
     /// Reads a register.
     Read {
         /// The register's key.
@@ -82,56 +82,56 @@ pub enum Micro {
     },
 }
 
-impl Micro {
+impl ClientMicroOp {
     /// Returns the key that the micro-operation reads or writes.
     pub fn key(&self) -> &Arc<str> {
         match self {
-            Micro::Read { key }
-            | Micro::ReadList { key }
-            | Micro::Write { key, .. }
-            | Micro::Append { key, .. }
-            | Micro::Add { key, .. }
-            | Micro::Enqueue { key, .. }
-            | Micro::Dequeue { key }
-            | Micro::Drain { key }
-            | Micro::Acquire { key }
-            | Micro::Release { key } => key,
+            ClientMicroOp::Read { key }
+            | ClientMicroOp::ReadList { key }
+            | ClientMicroOp::Write { key, .. }
+            | ClientMicroOp::Append { key, .. }
+            | ClientMicroOp::Add { key, .. }
+            | ClientMicroOp::Enqueue { key, .. }
+            | ClientMicroOp::Dequeue { key }
+            | ClientMicroOp::Drain { key }
+            | ClientMicroOp::Acquire { key }
+            | ClientMicroOp::Release { key } => key,
         }
     }
 
     fn key_mut(&mut self) -> &mut Arc<str> {
         match self {
-            Micro::Read { key }
-            | Micro::ReadList { key }
-            | Micro::Write { key, .. }
-            | Micro::Append { key, .. }
-            | Micro::Add { key, .. }
-            | Micro::Enqueue { key, .. }
-            | Micro::Dequeue { key }
-            | Micro::Drain { key }
-            | Micro::Acquire { key }
-            | Micro::Release { key } => key,
+            ClientMicroOp::Read { key }
+            | ClientMicroOp::ReadList { key }
+            | ClientMicroOp::Write { key, .. }
+            | ClientMicroOp::Append { key, .. }
+            | ClientMicroOp::Add { key, .. }
+            | ClientMicroOp::Enqueue { key, .. }
+            | ClientMicroOp::Dequeue { key }
+            | ClientMicroOp::Drain { key }
+            | ClientMicroOp::Acquire { key }
+            | ClientMicroOp::Release { key } => key,
         }
     }
 
     /// Returns whether this is a read of a register or a list.
-    pub fn reads(&self) -> bool {
-        matches!(self, Micro::Read { .. } | Micro::ReadList { .. })
+    pub fn is_read(&self) -> bool {
+        matches!(self, ClientMicroOp::Read { .. } | ClientMicroOp::ReadList { .. })
     }
 }
 
-impl fmt::Display for Micro {
+impl fmt::Display for ClientMicroOp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Micro::Read { key } | Micro::ReadList { key } => write!(f, "r {key}"),
-            Micro::Write { key, value } => write!(f, "w {key} {value}"),
-            Micro::Append { key, value } => write!(f, "append {key} {value}"),
-            Micro::Add { key, amount, .. } => write!(f, "add {key} {amount}"),
-            Micro::Enqueue { key, value } => write!(f, "enqueue {key} {value}"),
-            Micro::Dequeue { key } => write!(f, "dequeue {key}"),
-            Micro::Drain { key } => write!(f, "drain {key}"),
-            Micro::Acquire { key } => write!(f, "acquire {key}"),
-            Micro::Release { key } => write!(f, "release {key}"),
+            ClientMicroOp::Read { key } | ClientMicroOp::ReadList { key } => write!(f, "r {key}"),
+            ClientMicroOp::Write { key, value } => write!(f, "w {key} {value}"),
+            ClientMicroOp::Append { key, value } => write!(f, "append {key} {value}"),
+            ClientMicroOp::Add { key, amount, .. } => write!(f, "add {key} {amount}"),
+            ClientMicroOp::Enqueue { key, value } => write!(f, "enqueue {key} {value}"),
+            ClientMicroOp::Dequeue { key } => write!(f, "dequeue {key}"),
+            ClientMicroOp::Drain { key } => write!(f, "drain {key}"),
+            ClientMicroOp::Acquire { key } => write!(f, "acquire {key}"),
+            ClientMicroOp::Release { key } => write!(f, "release {key}"),
         }
     }
 }
@@ -139,7 +139,7 @@ impl fmt::Display for Micro {
 /// The role of a transaction in its workload, which decides how the history records it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Purpose {
+pub enum TransactionPurpose {
     /// A generic transaction, recorded as its list of micro-operations.
     Steps,
     /// A transfer between two bank accounts.
@@ -162,82 +162,88 @@ pub enum Purpose {
 
 /// Micro-operations that execute atomically. Cloning is cheap, because they are shared.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transaction {
-    micros: Arc<[Micro]>,
-    purpose: Purpose,
+pub struct ClientTransaction {
+    micro_ops: Arc<[ClientMicroOp]>,
+    purpose: TransactionPurpose,
 }
 
-impl Transaction {
+impl ClientTransaction {
     /// Creates a generic transaction that runs `micro_ops` in order.
-    pub fn new(micros: impl Into<Arc<[Micro]>>) -> Transaction {
-        Transaction { micros: micros.into(), purpose: Purpose::Steps }
+    pub fn new(micro_ops: impl Into<Arc<[ClientMicroOp]>>) -> ClientTransaction {
+        ClientTransaction { micro_ops: micro_ops.into(), purpose: TransactionPurpose::Steps }
     }
 
     /// Creates a transfer of `amount`, which aborts if `from` has too little. An account that was
     /// never written has the balance `opening`.
-    pub fn transfer(from: Arc<str>, to: Arc<str>, amount: i64, opening: i64) -> Transaction {
-        let add = |key: &Arc<str>, amount| Micro::Add { key: Arc::clone(key), amount, opening };
-        let micros = [add(&from, -amount), add(&to, amount)].into();
-        Transaction { micros, purpose: Purpose::Transfer { from, to, amount } }
+    pub fn transfer(from: Arc<str>, to: Arc<str>, amount: i64, opening: i64) -> ClientTransaction {
+        let add =
+            |key: &Arc<str>, amount| ClientMicroOp::Add { key: Arc::clone(key), amount, opening };
+        let micro_ops = [add(&from, -amount), add(&to, amount)].into();
+        ClientTransaction { micro_ops, purpose: TransactionPurpose::Transfer { from, to, amount } }
     }
 
     /// Creates a read of the balances of all `accounts`.
-    pub fn balances(accounts: impl IntoIterator<Item = Arc<str>>, opening: i64) -> Transaction {
-        let micros = accounts.into_iter().map(|key| Micro::Read { key }).collect();
-        Transaction { micros, purpose: Purpose::Balances { opening } }
+    pub fn balances(
+        accounts: impl IntoIterator<Item = Arc<str>>,
+        opening: i64,
+    ) -> ClientTransaction {
+        let micro_ops = accounts.into_iter().map(|key| ClientMicroOp::Read { key }).collect();
+        ClientTransaction { micro_ops, purpose: TransactionPurpose::Balances { opening } }
     }
 
     /// Wraps a single queue or lock operation.
-    pub fn alone(micro: Micro) -> Transaction {
-        Transaction { micros: [micro].into(), purpose: Purpose::Alone }
+    pub fn from_single_op(micro_op: ClientMicroOp) -> ClientTransaction {
+        ClientTransaction { micro_ops: [micro_op].into(), purpose: TransactionPurpose::Alone }
     }
 
     /// Returns a copy of the transaction with `prefix` prepended to every key.
-    pub fn prefixed(&self, prefix: &str) -> Transaction {
-        let longer = |key: &Arc<str>| -> Arc<str> { format!("{prefix}{key}").into() };
-        let mut micros = self.micros.to_vec();
-        for micro in &mut micros {
-            let key = micro.key_mut();
-            *key = longer(key);
+    pub fn prefixed(&self, prefix: &str) -> ClientTransaction {
+        let add_prefix = |key: &Arc<str>| -> Arc<str> { format!("{prefix}{key}").into() };
+        let mut micro_ops = self.micro_ops.to_vec();
+        for micro_op in &mut micro_ops {
+            let key = micro_op.key_mut();
+            *key = add_prefix(key);
         }
         let purpose = match &self.purpose {
-            Purpose::Transfer { from, to, amount } => {
-                Purpose::Transfer { from: longer(from), to: longer(to), amount: *amount }
-            }
+            TransactionPurpose::Transfer { from, to, amount } => TransactionPurpose::Transfer {
+                from: add_prefix(from),
+                to: add_prefix(to),
+                amount: *amount,
+            },
             other => other.clone(),
         };
-        Transaction { micros: micros.into(), purpose }
+        ClientTransaction { micro_ops: micro_ops.into(), purpose }
     }
 
     /// Returns the micro-operations in execution order.
-    pub fn micros(&self) -> &[Micro] {
-        &self.micros
+    pub fn micro_ops(&self) -> &[ClientMicroOp] {
+        &self.micro_ops
     }
 
     /// Returns the transaction's role in its workload.
-    pub fn purpose(&self) -> &Purpose {
+    pub fn purpose(&self) -> &TransactionPurpose {
         &self.purpose
     }
 
     /// Returns whether all micro-operations are reads.
-    pub fn changes_nothing(&self) -> bool {
-        self.micros.iter().all(Micro::reads)
+    pub fn is_read_only(&self) -> bool {
+        self.micro_ops.iter().all(ClientMicroOp::is_read)
     }
 
     /// Iterates over the written keys, once per write.
-    pub fn written(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.micros.iter().filter(|micro| !micro.reads()).map(Micro::key)
+    pub fn written_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.micro_ops.iter().filter(|micro_op| !micro_op.is_read()).map(ClientMicroOp::key)
     }
 }
 
-impl fmt::Display for Transaction {
+impl fmt::Display for ClientTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let (Purpose::Alone, [micro]) = (&self.purpose, &*self.micros) {
-            return micro.fmt(f);
+        if let (TransactionPurpose::Alone, [micro_op]) = (&self.purpose, &*self.micro_ops) {
+            return micro_op.fmt(f);
         }
         f.write_str("txn")?;
-        for (place, micro) in self.micros.iter().enumerate() {
-            write!(f, "{} {micro}", if place == 0 { "" } else { "," })?;
+        for (index, micro_op) in self.micro_ops.iter().enumerate() {
+            write!(f, "{} {micro_op}", if index == 0 { "" } else { "," })?;
         }
         Ok(())
     }
@@ -248,26 +254,28 @@ impl fmt::Display for Transaction {
 #[non_exhaustive]
 pub enum TransactionOutcome {
     /// The transaction committed. Holds the value that each micro-operation observed, which is
-    /// [`Seen::Nothing`] for a write.
-    Committed(Vec<Seen>),
+    /// [`ObservedValue::Nothing`] for a write.
+    Committed(Vec<ObservedValue>),
     /// The transaction did not take effect and never will.
-    Aborted(ErrorNote),
+    Aborted(OperationError),
     /// The transaction may have taken effect, or may do so later.
-    Unknown(ErrorNote),
+    Unknown(OperationError),
 }
 
 impl TransactionOutcome {
     /// Splits this into an operation outcome and the values that the micro-operations observed.
-    pub fn split(self) -> (Outcome, Vec<Seen>) {
+    pub fn split(self) -> (ClientOutcome, Vec<ObservedValue>) {
         match self {
-            TransactionOutcome::Committed(seen) => (Outcome::Ok(Seen::Nothing), seen),
-            TransactionOutcome::Aborted(note) => (Outcome::Failed(note), Vec::new()),
-            TransactionOutcome::Unknown(note) => (Outcome::Unknown(note), Vec::new()),
+            TransactionOutcome::Committed(seen) => {
+                (ClientOutcome::Ok(ObservedValue::Nothing), seen)
+            }
+            TransactionOutcome::Aborted(error) => (ClientOutcome::Failed(error), Vec::new()),
+            TransactionOutcome::Unknown(error) => (ClientOutcome::Unknown(error), Vec::new()),
         }
     }
 }
 
-/// A connection that issues transactions one at a time. The rules of [`Client`](crate::Client)
+/// A connection that issues transactions one at a time. The rules of [`OperationClient`](crate::OperationClient)
 /// apply: connect in `prepare`, and never resend a request.
 pub trait TransactionClient: Send {
     /// Connects if necessary and encodes the request, within `deadline`.
@@ -276,23 +284,23 @@ pub trait TransactionClient: Send {
     /// An error is a definite failure: nothing was sent.
     fn prepare<'a>(
         &'a mut self,
-        transaction: &'a Transaction,
-        stamp: Stamp,
+        transaction: &'a ClientTransaction,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>>;
+    ) -> BoxFuture<'a, Result<(), OperationError>>;
 
     /// Sends the prepared transaction and awaits its outcome. Return `Aborted` only if it certainly
     /// had no effect.
     fn perform<'a>(
         &'a mut self,
-        transaction: &'a Transaction,
+        transaction: &'a ClientTransaction,
         deadline: Duration,
     ) -> BoxFuture<'a, TransactionOutcome>;
 
     /// Returns the name of the connected node. Called between `prepare` and `perform`.
     fn node(&self) -> &str;
 
-    /// Drops the connection, like [`Client::abandon`](crate::Client::abandon).
+    /// Drops the connection, like [`OperationClient::abandon`](crate::OperationClient::abandon).
     fn abandon(&mut self);
 }
 
@@ -302,24 +310,24 @@ mod tests {
 
     #[test]
     fn a_transfer_takes_as_much_as_it_gives() {
-        let transfer = Transaction::transfer("a1".into(), "a2".into(), 5, 100);
+        let transfer = ClientTransaction::transfer("a1".into(), "a2".into(), 5, 100);
         assert_eq!(transfer.to_string(), "txn add a1 -5, add a2 5");
-        assert!(!transfer.changes_nothing());
-        assert_eq!(transfer.written().map(|key| &**key).collect::<Vec<_>>(), ["a1", "a2"]);
-        assert!(Transaction::balances(["a1".into(), "a2".into()], 100).changes_nothing());
-        let longer = Transaction::transfer("x-a1".into(), "x-a2".into(), 5, 100);
+        assert!(!transfer.is_read_only());
+        assert_eq!(transfer.written_keys().map(|key| &**key).collect::<Vec<_>>(), ["a1", "a2"]);
+        assert!(ClientTransaction::balances(["a1".into(), "a2".into()], 100).is_read_only());
+        let longer = ClientTransaction::transfer("x-a1".into(), "x-a2".into(), 5, 100);
         assert_eq!(transfer.prefixed("x-"), longer);
     }
 
     #[test]
-    fn only_a_committed_transaction_has_seen_something() {
-        let note = || ErrorNote::new("conflict", "");
-        let seen = vec![Seen::Number(3)];
+    fn only_a_committed_transaction_has_observed_values() {
+        let error = || OperationError::new("conflict", "");
+        let seen = vec![ObservedValue::Number(3)];
         let committed = TransactionOutcome::Committed(seen.clone());
-        assert_eq!(committed.split(), (Outcome::Ok(Seen::Nothing), seen));
-        let aborted = TransactionOutcome::Aborted(note()).split();
-        assert_eq!(aborted, (Outcome::Failed(note()), Vec::new()));
-        let unknown = TransactionOutcome::Unknown(note()).split();
-        assert_eq!(unknown, (Outcome::Unknown(note()), Vec::new()));
+        assert_eq!(committed.split(), (ClientOutcome::Ok(ObservedValue::Nothing), seen));
+        let aborted = TransactionOutcome::Aborted(error()).split();
+        assert_eq!(aborted, (ClientOutcome::Failed(error()), Vec::new()));
+        let unknown = TransactionOutcome::Unknown(error()).split();
+        assert_eq!(unknown, (ClientOutcome::Unknown(error()), Vec::new()));
     }
 }

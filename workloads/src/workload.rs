@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Argument, Function, Operation};
-use crate::generator::Generator;
+use crate::client::{ClientFunction, ClientOperation, OperationArgument};
+use crate::generator::OperationGenerator;
 use crate::options::Options;
-use crate::rotation::Lasting;
-use crate::stream::Stream;
+use crate::rotation::LongLivedKeys;
+use crate::stream::OperationStream;
 
 /// The description of a workload that `squall list workloads` prints.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct WorkloadInfo {
     pub model: &'static str,
 }
 
-/// Descriptions of the single-key workloads, in the order of [`Kind`].
+/// Descriptions of the single-key workloads, in the order of [`WorkloadKind`].
 pub const WORKLOADS: &[WorkloadInfo] = &[
     WorkloadInfo {
         name: "register",
@@ -45,12 +45,12 @@ pub const WORKLOADS: &[WorkloadInfo] = &[
 ];
 
 /// Maximum long-lived keys per group. With more, each key is accessed too rarely.
-pub(crate) const LASTING_KEYS_MAX: u32 = 100;
+pub(crate) const LONG_LIVED_KEYS_MAX: u32 = 100;
 
 /// The type of a single-key workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum WorkloadKind {
     /// Reads, writes and compare-and-sets on registers.
     Register,
     /// Increments and reads of counters.
@@ -59,9 +59,10 @@ pub enum Kind {
     Set,
 }
 
-impl Kind {
+impl WorkloadKind {
     /// All kinds, in declaration order.
-    pub const ALL: [Kind; 3] = [Kind::Register, Kind::Counter, Kind::Set];
+    pub const ALL: [WorkloadKind; 3] =
+        [WorkloadKind::Register, WorkloadKind::Counter, WorkloadKind::Set];
 
     /// Returns the name used on the command line and in the history's header.
     pub fn name(self) -> &'static str {
@@ -69,47 +70,53 @@ impl Kind {
     }
 
     /// Returns the kind with this name, if there is one.
-    pub fn named(name: &str) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| kind.name() == name)
+    pub fn from_name(name: &str) -> Option<WorkloadKind> {
+        WorkloadKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
     /// Returns the function that reads an object of this workload.
-    pub fn read(self) -> Function {
+    pub fn read(self) -> ClientFunction {
         match self {
-            Kind::Register => Function::Read,
-            Kind::Counter => Function::ReadCounter,
-            Kind::Set => Function::ReadSet,
+            WorkloadKind::Register => ClientFunction::Read,
+            WorkloadKind::Counter => ClientFunction::ReadCounter,
+            WorkloadKind::Set => ClientFunction::ReadSet,
         }
     }
 
     /// Returns the functions that a store must support to run this workload.
-    pub fn functions(self, options: &Options) -> Vec<Function> {
+    pub fn functions(self, options: &Options) -> Vec<ClientFunction> {
         match self {
-            Kind::Register if options.cas_percent > 0 => {
-                vec![Function::Read, Function::Write, Function::Cas]
+            WorkloadKind::Register if options.cas_percent > 0 => {
+                vec![ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas]
             }
-            Kind::Register => vec![Function::Read, Function::Write],
-            Kind::Counter => vec![Function::ReadCounter, Function::Increment],
-            Kind::Set => vec![Function::ReadSet, Function::AddElement],
+            WorkloadKind::Register => vec![ClientFunction::Read, ClientFunction::Write],
+            WorkloadKind::Counter => vec![ClientFunction::ReadCounter, ClientFunction::Increment],
+            WorkloadKind::Set => vec![ClientFunction::ReadSet, ClientFunction::AddElement],
         }
     }
 
     /// Returns a long-lived key's lifetime as a multiple of an ordinary key's; 20 gives 24 s at the
     /// default rate. Sets are read in full, so they must stay small.
-    fn lasting_lives(self) -> u64 {
+    fn long_lifetime_factor(self) -> u64 {
         match self {
-            Kind::Register | Kind::Counter => 20,
-            Kind::Set => 5,
+            WorkloadKind::Register | WorkloadKind::Counter => 20,
+            WorkloadKind::Set => 5,
         }
     }
 
     /// Returns this workload's update of `key`. The caller never passes the same `unique` twice.
-    pub(crate) fn change(self, key: Arc<str>, unique: i64) -> Operation {
+    pub(crate) fn update_operation(self, key: Arc<str>, unique: i64) -> ClientOperation {
         match self {
-            Kind::Register => Operation::write(key, unique),
+            WorkloadKind::Register => ClientOperation::write(key, unique),
             // All increments are by 1, which lets the checker count them exactly.
-            Kind::Counter => Operation::new(Function::Increment, key, Argument::Value(1)),
-            Kind::Set => Operation::new(Function::AddElement, key, Argument::Value(unique)),
+            WorkloadKind::Counter => {
+                ClientOperation::new(ClientFunction::Increment, key, OperationArgument::Value(1))
+            }
+            WorkloadKind::Set => ClientOperation::new(
+                ClientFunction::AddElement,
+                key,
+                OperationArgument::Value(unique),
+            ),
         }
     }
 }
@@ -117,9 +124,9 @@ impl Kind {
 /// A single-key workload with its options.
 #[derive(Debug, Clone)]
 pub struct Workload {
-    kind: Kind,
+    kind: WorkloadKind,
     options: Options,
-    lasting: Lasting,
+    long_lived: LongLivedKeys,
 }
 
 impl Workload {
@@ -127,22 +134,22 @@ impl Workload {
     ///
     /// # Errors
     /// Fails like [`Options::validate`], or if an option does not apply to this workload.
-    pub fn new(kind: Kind, options: Options) -> Result<Workload, String> {
+    pub fn new(kind: WorkloadKind, options: Options) -> Result<Workload, String> {
         options.validate()?;
-        if kind != Kind::Register && options.deletes_percent > 0 {
+        if kind != WorkloadKind::Register && options.deletes_percent > 0 {
             return Err(format!(
                 "`deletes_percent` is {}, but only the `register` workload has deletes",
                 options.deletes_percent
             ));
         }
-        if kind != Kind::Register && options.cas_percent > 0 {
+        if kind != WorkloadKind::Register && options.cas_percent > 0 {
             return Err(format!(
                 "`cas_percent` is {}, but only the `register` workload has compare-and-set \
                  operations",
                 options.cas_percent
             ));
         }
-        Ok(Workload { kind, options, lasting: Lasting::default() })
+        Ok(Workload { kind, options, long_lived: LongLivedKeys::default() })
     }
 
     /// Gives each client group `keys` extra keys that stay for a whole fault phase. Their names
@@ -151,28 +158,31 @@ impl Workload {
     /// # Errors
     /// Fails if `keys` exceeds 100.
     pub fn with_lasting_keys(self, keys: u32) -> Result<Workload, String> {
-        if keys > LASTING_KEYS_MAX {
+        if keys > LONG_LIVED_KEYS_MAX {
             return Err(format!(
                 "the workload would keep {keys} keys in use for the whole run; the maximum is \
-                 {LASTING_KEYS_MAX}"
+                 {LONG_LIVED_KEYS_MAX}"
             ));
         }
-        Ok(Workload { lasting: Lasting { keys, lives: self.kind.lasting_lives() }, ..self })
+        Ok(Workload {
+            long_lived: LongLivedKeys { keys, lifetime_factor: self.kind.long_lifetime_factor() },
+            ..self
+        })
     }
 
     /// Returns the operation generator for `client`, which must be less than `clients`.
-    pub fn generator(&self, client: u32) -> Box<dyn Generator> {
-        Box::new(Stream::new(self.kind, &self.options, self.lasting, client))
+    pub fn generator(&self, client: u32) -> Box<dyn OperationGenerator> {
+        Box::new(OperationStream::new(self.kind, &self.options, self.long_lived, client))
     }
 
     /// Returns the operation of `client` at `count`, ignoring earlier outcomes. A compare-and-set
     /// therefore expects an empty register.
-    pub fn operation(&self, client: u32, count: u64) -> Operation {
-        Stream::new(self.kind, &self.options, self.lasting, client).operation(count)
+    pub fn operation(&self, client: u32, count: u64) -> ClientOperation {
+        OperationStream::new(self.kind, &self.options, self.long_lived, client).operation_at(count)
     }
 
     /// Returns the type of this workload.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> WorkloadKind {
         self.kind
     }
 }

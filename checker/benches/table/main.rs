@@ -18,38 +18,40 @@ use std::time::Instant;
 mod cases;
 #[path = "../../tests/common/certain.rs"]
 mod certain;
-mod judge;
+mod measure;
 #[path = "../../tests/common/simulate.rs"]
 mod simulate;
 
-use self::cases::{Case, cases};
-use self::judge::{Figures, judge};
+use self::cases::{BenchCase, cases};
+use self::measure::{CheckMeasurements, measure_check};
 
 /// Child process tasks: `GENERATE_TASK` takes a case name and a file, `CHECK_TASK` takes a file.
-const MAKE: &str = "make-history";
-const JUDGE: &str = "judge-history";
+const GENERATE_TASK: &str = "make-history";
+const CHECK_TASK: &str = "judge-history";
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<ExitCode> {
     let arguments: Vec<String> = env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    match words[..] {
-        [MAKE, name, path] => make(name, Path::new(path)).map(|()| ExitCode::SUCCESS),
-        [JUDGE, path] => judge(Path::new(path)).map(|()| ExitCode::SUCCESS),
-        _ => table(&words),
+    let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    match args[..] {
+        [GENERATE_TASK, name, path] => {
+            generate_history(name, Path::new(path)).map(|()| ExitCode::SUCCESS)
+        }
+        [CHECK_TASK, path] => measure_check(Path::new(path)).map(|()| ExitCode::SUCCESS),
+        _ => print_table(&args),
     }
 }
 
 /// Writes a case's history file. Prints its length and whether its fault is certain to be
 /// observable.
-fn make(name: &str, path: &Path) -> Result<()> {
+fn generate_history(name: &str, path: &Path) -> Result<()> {
     let case = cases().into_iter().find(|case| case.name == name).ok_or("no such case")?;
     let mut flags = case.flags;
     flags.operations = flags.operations.min(operations_max()?);
     let simulated = simulate::simulate(&flags);
     let mut out = BufWriter::with_capacity(1 << 20, File::create(path)?);
-    simulate::write(&simulated.operations, &mut out)?;
+    simulate::write_history(&simulated.operations, &mut out)?;
     out.flush()?;
     writeln!(io::stdout(), "{} {}", simulated.operations.len(), simulated.is_certain)?;
     Ok(())
@@ -65,10 +67,10 @@ fn operations_max() -> Result<usize> {
     }
 }
 
-fn table(words: &[&str]) -> Result<ExitCode> {
-    let wanted: Vec<&&str> = words.iter().filter(|word| !word.starts_with('-')).collect();
-    let folder = env::temp_dir().join(format!("squall-table-{}", std::process::id()));
-    fs::create_dir_all(&folder)?;
+fn print_table(args: &[&str]) -> Result<ExitCode> {
+    let selected: Vec<&&str> = args.iter().filter(|word| !word.starts_with('-')).collect();
+    let dir = env::temp_dir().join(format!("squall-table-{}", std::process::id()));
+    fs::create_dir_all(&dir)?;
     let mut out = io::stdout();
     writeln!(
         out,
@@ -76,20 +78,20 @@ fn table(words: &[&str]) -> Result<ExitCode> {
     )?;
     let mut wrong = Vec::new();
     for case in cases() {
-        if !wanted.is_empty() && !wanted.iter().any(|name| **name == case.name) {
+        if !selected.is_empty() && !selected.iter().any(|name| **name == case.name) {
             continue;
         }
-        let row = row(&case, &folder.join("history.jsonl"));
+        let row = run_case(&case, &dir.join("history.jsonl"));
         // History files are large, so free the space before generating the next one.
-        fs::remove_file(folder.join("history.jsonl"))?;
+        fs::remove_file(dir.join("history.jsonl"))?;
         let row = row?;
         writeln!(out, "{}", row.text)?;
         out.flush()?;
-        if !row.right {
+        if !row.has_expected_verdict {
             wrong.push(case.name);
         }
     }
-    fs::remove_dir(&folder)?;
+    fs::remove_dir(&dir)?;
     if wrong.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -97,44 +99,45 @@ fn table(words: &[&str]) -> Result<ExitCode> {
     Ok(ExitCode::FAILURE)
 }
 
-struct Row {
+struct BenchRow {
     text: String,
-    right: bool,
+    has_expected_verdict: bool,
 }
 
-fn row(case: &Case, path: &Path) -> Result<Row> {
-    let made = run([OsStr::new(MAKE), case.name.as_ref(), path.as_ref()])?;
-    let (operations, is_certain) = made.trim().split_once(' ').ok_or("the maker said nothing")?;
-    let begun = Instant::now();
-    let judged = run([OsStr::new(JUDGE), path.as_ref()])?;
-    let wall_ms = begun.elapsed().as_secs_f64() * 1e3;
-    let figures: Figures = serde_json::from_str(&judged)?;
-    let expected = match (case.is_good(), is_certain) {
+fn run_case(case: &BenchCase, path: &Path) -> Result<BenchRow> {
+    let generated = run_child([OsStr::new(GENERATE_TASK), case.name.as_ref(), path.as_ref()])?;
+    let (operations, is_certain) =
+        generated.trim().split_once(' ').ok_or("the maker said nothing")?;
+    let started = Instant::now();
+    let checked = run_child([OsStr::new(CHECK_TASK), path.as_ref()])?;
+    let wall_ms = started.elapsed().as_secs_f64() * 1e3;
+    let measurements: CheckMeasurements = serde_json::from_str(&checked)?;
+    let expected = match (case.is_fault_free(), is_certain) {
         (true, _) => Some("valid"),
         (false, "true") => Some("invalid"),
         (false, _) => None,
     };
     let missed = wall_ms > case.goal_ms
-        || case.goal_mb.is_some_and(|goal_mb| figures.peak_kb > goal_mb * 1_024);
+        || case.goal_mb.is_some_and(|goal_mb| measurements.peak_kb > goal_mb * 1_024);
     let uncertain = if expected.is_none() { " (fault may not show)" } else { "" };
-    Ok(Row {
+    Ok(BenchRow {
         text: format!(
             "| {} | {operations} | {}{uncertain} | {} | {wall_ms:.0} ms | {:.0} ms | {} ms | {:.0} MB | {}{} |",
             case.name,
-            figures.verdict,
-            figures.algorithms,
-            figures.read_ms,
-            figures.cpu_ms,
-            figures.peak_kb as f64 / 1_024.0,
-            case.goal(),
+            measurements.verdict,
+            measurements.algorithms,
+            measurements.read_ms,
+            measurements.cpu_ms,
+            measurements.peak_kb as f64 / 1_024.0,
+            case.goal_text(),
             if missed { ": missed" } else { "" },
         ),
-        right: expected.is_none_or(|expected| expected == figures.verdict),
+        has_expected_verdict: expected.is_none_or(|expected| expected == measurements.verdict),
     })
 }
 
 /// Runs this program again with a task, and returns what it printed.
-fn run<const N: usize>(task: [&OsStr; N]) -> Result<String> {
+fn run_child<const N: usize>(task: [&OsStr; N]) -> Result<String> {
     let output = Command::new(env::current_exe()?).args(task).output()?;
     if !output.status.success() {
         return Err(format!(

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 
 /// The isolation level of the simulated store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Store {
+pub(crate) enum StoreIsolation {
     /// Transactions run one after the other.
     Serial,
     /// Snapshot isolation: of two concurrent writers of a key, the first to commit wins.
@@ -22,7 +22,7 @@ pub(crate) enum Store {
 
 /// The way in which simulated transactions write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum WriteStyle {
     /// Appends to lists.
     Append,
     /// Writes registers blindly, without reading them first.
@@ -33,7 +33,7 @@ pub(crate) enum Work {
 
 /// The dimensions of a simulated history.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Size {
+pub(crate) struct SimulationSize {
     pub(crate) transactions: usize,
     pub(crate) clients: usize,
     /// Number of keys in use at any one time.
@@ -43,151 +43,168 @@ pub(crate) struct Size {
 }
 
 #[derive(Clone, Copy)]
-enum Part {
+enum BenchMicroOp {
     Write(u32, u32),
     Read(u32),
 }
 
-enum State {
+enum TxnClientState {
     Idle,
-    Asked,
+    Invoked,
     /// Holds the number of the latest commit in the transaction's snapshot.
     Running(u64),
     Done(&'static str),
 }
 
-struct Client {
+struct BenchTxnClient {
     process: usize,
-    state: State,
-    parts: Vec<Part>,
-    seen: Vec<String>,
+    state: TxnClientState,
+    micro_ops: Vec<BenchMicroOp>,
+    read_results: Vec<String>,
 }
 
 /// Simulates a store and returns its history as JSON lines.
-pub(crate) fn simulate(store: Store, work: Work, size: Size, seed: u64) -> String {
-    let mut chance = ChaCha8Rng::seed_from_u64(seed);
+pub(crate) fn simulate(
+    store: StoreIsolation,
+    work: WriteStyle,
+    size: SimulationSize,
+    seed: u64,
+) -> String {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let mut lines = String::new();
     // Each key's values with the commits that wrote them.
-    let mut held: HashMap<u32, Vec<(u64, u32)>> = HashMap::new();
+    let mut versions: HashMap<u32, Vec<(u64, u32)>> = HashMap::new();
     let mut keys: Vec<(u32, u32)> = (0..size.keys as u32).map(|key| (key, 0)).collect();
-    let (mut n_keys, mut value, mut commit, mut time, mut asked) =
+    let (mut n_keys, mut value, mut commit, mut time, mut n_invoked) =
         (size.keys as u32, 0, 0, 0_u64, 0);
-    let new = |process| Client { process, state: State::Idle, parts: Vec::new(), seen: Vec::new() };
-    let mut clients: Vec<Client> = (0..size.clients).map(new).collect();
+    let new = |process| BenchTxnClient {
+        process,
+        state: TxnClientState::Idle,
+        micro_ops: Vec::new(),
+        read_results: Vec::new(),
+    };
+    let mut clients: Vec<BenchTxnClient> = (0..size.clients).map(new).collect();
     loop {
-        time += chance.random_range(1..2_000);
-        let place = chance.random_range(0..clients.len());
-        let client = &mut clients[place];
+        time += rng.random_range(1..2_000);
+        let index = rng.random_range(0..clients.len());
+        let client = &mut clients[index];
         match client.state {
-            State::Idle if asked == size.transactions => {
-                if clients.iter().all(|client| matches!(client.state, State::Idle)) {
+            TxnClientState::Idle if n_invoked == size.transactions => {
+                if clients.iter().all(|client| matches!(client.state, TxnClientState::Idle)) {
                     return lines;
                 }
             }
-            State::Idle => {
-                asked += 1;
-                client.parts.clear();
-                for _ in 0..chance.random_range(1..=4) {
-                    let slot = chance.random_range(0..keys.len());
+            TxnClientState::Idle => {
+                n_invoked += 1;
+                client.micro_ops.clear();
+                for _ in 0..rng.random_range(1..=4) {
+                    let slot = rng.random_range(0..keys.len());
                     let key = keys[slot].0;
-                    if chance.random_bool(0.5) {
-                        client.parts.push(Part::Read(key));
+                    if rng.random_bool(0.5) {
+                        client.micro_ops.push(BenchMicroOp::Read(key));
                         continue;
                     }
-                    if work == Work::Update {
-                        client.parts.push(Part::Read(key));
+                    if work == WriteStyle::Update {
+                        client.micro_ops.push(BenchMicroOp::Read(key));
                     }
                     value += 1;
-                    client.parts.push(Part::Write(key, value));
+                    client.micro_ops.push(BenchMicroOp::Write(key, value));
                     keys[slot].1 += 1;
                     if keys[slot].1 == size.writes_per_key {
                         keys[slot] = (n_keys, 0);
                         n_keys += 1;
                     }
                 }
-                client.state = State::Asked;
-                line(&mut lines, time, client, "invoke", work);
+                client.state = TxnClientState::Invoked;
+                write_line(&mut lines, time, client, "invoke", work);
             }
-            State::Asked => {
-                client.state = match chance.random_range(0..100) {
-                    0 => State::Done("fail"),
-                    1 => State::Done("info"),
-                    _ => State::Running(commit),
+            TxnClientState::Invoked => {
+                client.state = match rng.random_range(0..100) {
+                    0 => TxnClientState::Done("fail"),
+                    1 => TxnClientState::Done("info"),
+                    _ => TxnClientState::Running(commit),
                 };
             }
-            State::Running(snapshot) => {
-                let snapshot = if store == Store::Serial { commit } else { snapshot };
-                let is_late = |part: &Part| match part {
-                    Part::Write(key, _) => held
+            TxnClientState::Running(snapshot) => {
+                let snapshot = if store == StoreIsolation::Serial { commit } else { snapshot };
+                let has_conflict = |part: &BenchMicroOp| match part {
+                    BenchMicroOp::Write(key, _) => versions
                         .get(key)
-                        .and_then(|held| held.last())
+                        .and_then(|versions| versions.last())
                         .is_some_and(|last| last.0 > snapshot),
-                    Part::Read(_) => false,
+                    BenchMicroOp::Read(_) => false,
                 };
-                if client.parts.iter().any(is_late) {
-                    client.state = State::Done("fail");
+                if client.micro_ops.iter().any(has_conflict) {
+                    client.state = TxnClientState::Done("fail");
                     continue;
                 }
-                client.seen = seen(&client.parts, &held, snapshot, work);
+                client.read_results = read_results(&client.micro_ops, &versions, snapshot, work);
                 commit += 1;
-                for part in &client.parts {
-                    if let Part::Write(key, value) = part {
-                        held.entry(*key).or_default().push((commit, *value));
+                for part in &client.micro_ops {
+                    if let BenchMicroOp::Write(key, value) = part {
+                        versions.entry(*key).or_default().push((commit, *value));
                     }
                 }
-                let is_known = !chance.random_bool(0.01);
-                client.state = State::Done(if is_known { "ok" } else { "info" });
+                let is_known = !rng.random_bool(0.01);
+                client.state = TxnClientState::Done(if is_known { "ok" } else { "info" });
             }
-            State::Done(how) => {
-                line(&mut lines, time, client, how, work);
+            TxnClientState::Done(how) => {
+                write_line(&mut lines, time, client, how, work);
                 if how == "info" {
                     client.process += size.clients;
                 }
-                client.state = State::Idle;
+                client.state = TxnClientState::Idle;
             }
         }
     }
 }
 
 /// Returns the result of each read of a transaction as JSON, taking its own writes into account.
-fn seen(
-    parts: &[Part],
-    held: &HashMap<u32, Vec<(u64, u32)>>,
+fn read_results(
+    micro_ops: &[BenchMicroOp],
+    versions: &HashMap<u32, Vec<(u64, u32)>>,
     snapshot: u64,
-    work: Work,
+    work: WriteStyle,
 ) -> Vec<String> {
     let mut seen = Vec::new();
-    for (place, part) in parts.iter().enumerate() {
-        let Part::Read(key) = part else { continue };
-        let there = held.get(key).into_iter().flatten().filter(|(commit, _)| *commit <= snapshot);
-        let own = parts[..place].iter().filter_map(|part| match part {
-            Part::Write(other, value) if other == key => Some(*value),
+    for (index, part) in micro_ops.iter().enumerate() {
+        let BenchMicroOp::Read(key) = part else { continue };
+        let committed =
+            versions.get(key).into_iter().flatten().filter(|(commit, _)| *commit <= snapshot);
+        let own = micro_ops[..index].iter().filter_map(|part| match part {
+            BenchMicroOp::Write(other, value) if other == key => Some(*value),
             _ => None,
         });
         let values: Vec<String> =
-            there.map(|(_, value)| *value).chain(own).map(|value| value.to_string()).collect();
+            committed.map(|(_, value)| *value).chain(own).map(|value| value.to_string()).collect();
         seen.push(match work {
-            Work::Append => format!("[{}]", values.join(",")),
+            WriteStyle::Append => format!("[{}]", values.join(",")),
             _ => values.last().cloned().unwrap_or_else(|| "null".to_owned()),
         });
     }
     seen
 }
 
-fn line(lines: &mut String, time: u64, client: &Client, kind: &str, work: Work) {
-    let mut seen = client.seen.iter();
+fn write_line(
+    lines: &mut String,
+    time: u64,
+    client: &BenchTxnClient,
+    kind: &str,
+    work: WriteStyle,
+) {
+    let mut seen = client.read_results.iter();
     let parts: Vec<String> = client
-        .parts
+        .micro_ops
         .iter()
         .map(|part| match part {
-            Part::Write(key, value) if work == Work::Append => {
+            BenchMicroOp::Write(key, value) if work == WriteStyle::Append => {
                 format!("[\"append\",{key},{value}]")
             }
-            Part::Write(key, value) => format!("[\"w\",{key},{value}]"),
-            Part::Read(key) if kind == "ok" => {
+            BenchMicroOp::Write(key, value) => format!("[\"w\",{key},{value}]"),
+            BenchMicroOp::Read(key) if kind == "ok" => {
                 format!("[\"r\",{key},{}]", seen.next().map_or("null", |seen| seen))
             }
-            Part::Read(key) => format!("[\"r\",{key},null]"),
+            BenchMicroOp::Read(key) => format!("[\"r\",{key},null]"),
         })
         .collect();
     let _ = writeln!(

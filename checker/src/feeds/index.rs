@@ -4,36 +4,43 @@
 //! stores keys in its slots would be four times as large. The bits of a slot that the write index
 //! does not need hold part of the hash, so that few collisions have to load a write.
 
-use super::written::Write;
-use crate::history::feeds::Content;
+use super::writes::ClientWrite;
+use crate::history::feeds::FeedValue;
 
 /// Number of lookups that are prefetched together.
-pub(super) const BATCH: usize = 64;
+pub(super) const PREFETCH_BATCH: usize = 64;
 
 pub(super) struct WriteIndex {
     /// A slot is 0 if empty; otherwise it has hash bits above and the write index plus one below.
     slots: Vec<u32>,
-    number_mask: u32,
+    index_mask: u32,
 }
 
 impl WriteIndex {
     pub(super) fn with_capacity(n_writes: usize) -> WriteIndex {
         let numbers = (n_writes + 1).next_power_of_two();
-        WriteIndex { slots: vec![0; 2 * numbers], number_mask: (numbers - 1) as u32 }
+        WriteIndex { slots: vec![0; 2 * numbers], index_mask: (numbers - 1) as u32 }
     }
 
-    /// Loads the slots of the next [`BATCH`] lookups, so that their cache misses overlap.
+    /// Loads the slots of the next [`PREFETCH_BATCH`] lookups, so that their cache misses overlap.
     #[inline]
-    pub(super) fn prefetch(&self, lookups: impl Iterator<Item = (u32, Content)>) {
+    pub(super) fn prefetch(&self, lookups: impl Iterator<Item = (u32, FeedValue)>) {
         let slot = |(key, value)| self.slots[hash(key, value) as usize & (self.slots.len() - 1)];
-        std::hint::black_box(lookups.take(BATCH).map(slot).fold(0, |all, slot| all | slot));
+        std::hint::black_box(
+            lookups.take(PREFETCH_BATCH).map(slot).fold(0, |all, slot| all | slot),
+        );
     }
 
     /// Returns the index of the matching write, or else the empty slot and the hash bits for it.
     #[inline]
-    fn probe(&self, writes: &[Write], key: u32, value: Content) -> Result<u32, (usize, u32)> {
+    fn probe(
+        &self,
+        writes: &[ClientWrite],
+        key: u32,
+        value: FeedValue,
+    ) -> Result<u32, (usize, u32)> {
         let hash = hash(key, value);
-        let tag = (hash >> 32) as u32 & !self.number_mask;
+        let tag = (hash >> 32) as u32 & !self.index_mask;
         let mut position = hash as usize;
         loop {
             position &= self.slots.len() - 1;
@@ -41,11 +48,11 @@ impl WriteIndex {
             if slot == 0 {
                 return Err((position, tag));
             }
-            if slot & !self.number_mask == tag {
-                let number = (slot & self.number_mask) - 1;
-                let write = &writes[number as usize];
+            if slot & !self.index_mask == tag {
+                let index = (slot & self.index_mask) - 1;
+                let write = &writes[index as usize];
                 if (write.key, write.value) == (key, value) {
-                    return Ok(number);
+                    return Ok(index);
                 }
             }
             position += 1;
@@ -53,27 +60,27 @@ impl WriteIndex {
     }
 
     #[inline]
-    pub(super) fn find(&self, writes: &[Write], key: u32, value: Content) -> Option<u32> {
+    pub(super) fn find(&self, writes: &[ClientWrite], key: u32, value: FeedValue) -> Option<u32> {
         self.probe(writes, key, value).ok()
     }
 
     /// Inserts a write and returns the index of the first write with the same key and value.
     #[inline]
-    pub(super) fn insert(&mut self, writes: &[Write], number: u32) -> u32 {
-        let write = &writes[number as usize];
+    pub(super) fn insert(&mut self, writes: &[ClientWrite], index: u32) -> u32 {
+        let write = &writes[index as usize];
         self.probe(writes, write.key, write.value).unwrap_or_else(|(position, tag)| {
-            self.slots[position] = tag | (number + 1);
-            number
+            self.slots[position] = tag | (index + 1);
+            index
         })
     }
 }
 
 #[inline]
-fn hash(key: u32, value: Content) -> u64 {
+fn hash(key: u32, value: FeedValue) -> u64 {
     let bits = match value {
-        Content::Null => u64::MAX,
-        Content::Integer(integer) => integer as u64,
-        Content::Text(number) => !u64::from(number) << 1,
+        FeedValue::Null => u64::MAX,
+        FeedValue::Integer(integer) => integer as u64,
+        FeedValue::Text(number) => !u64::from(number) << 1,
     };
     let mix = |bits: u64| {
         let product = u128::from(bits) * 0x9e37_79b9_7f4a_7c15;

@@ -18,31 +18,31 @@
 //! Sources: etcd's guarantees of watches (ordered, unique, reliable, atomic, resumable,
 //! bookmarkable), <https://etcd.io/docs/v3.6/learning/api_guarantees/>.
 
+mod agreement;
 mod clock;
-mod compared;
 mod context;
 mod coverage;
+mod delivery;
+mod explain;
+pub(crate) mod guarantees;
 mod index;
-mod known;
 mod missing;
-pub(crate) mod promises;
+mod revisions;
 mod search;
-mod seen;
 mod sequence;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod windows;
-mod words;
-mod written;
+mod writes;
 
-use self::context::Context;
-use self::coverage::Coverage;
-use self::known::Known;
-use self::missing::Missing;
-use self::seen::Seen;
-use self::sequence::Shown;
-use crate::finding::{Class, RuleFinding};
+use self::context::FeedContext;
+use self::coverage::FeedCoverage;
+use self::delivery::DeliveryLog;
+use self::missing::MissingEventCheck;
+use self::revisions::RevisionLog;
+use self::sequence::LastDeliveries;
+use crate::finding::{RuleFinding, ViolationClass};
 use crate::history::History;
 use crate::sorting::LightSort as _;
 use crate::verdict::Verdict;
@@ -52,8 +52,8 @@ pub(crate) const FEEDS: &str = "feeds";
 
 /// A violation of a change feed guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Broken {
-    rule: Rule,
+struct FeedViolation {
+    rule: FeedRule,
     /// One-sentence description of the violation.
     message: String,
     /// Descriptions of the history lines that prove the violation.
@@ -62,21 +62,21 @@ struct Broken {
 
 /// Kinds of violation in reporting order, starting with those that a single event proves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rule {
-    Invented,
-    Again,
+enum FeedRule {
+    Spurious,
+    Duplicate,
     OutOfOrder,
     AfterBookmark,
-    Split,
-    Contradicted,
+    SplitTransaction,
+    Contradiction,
     Lost,
     Unexplained,
-    NeverCame,
+    NeverDelivered,
 }
 
 /// Result of checking the change feeds of a history.
 #[derive(Debug, Default)]
-pub(crate) struct JudgedFeeds {
+pub(crate) struct FeedCheckResult {
     /// One finding per violated rule, plus one if too few events could be compared.
     pub(crate) findings: Vec<RuleFinding>,
     /// One-sentence notes on which events were checked and which were not.
@@ -86,73 +86,92 @@ pub(crate) struct JudgedFeeds {
 /// Checks the change feeds of a history. `trust_reads` means that the reads are linearizable, as
 /// the store guarantees. `liveness_excuse` is a reason why a healthy store may be slow at the end
 /// of the run; it turns a liveness violation into an unknown verdict.
-pub(crate) fn judge(history: &History, reads_hold: bool, restless: Option<&str>) -> JudgedFeeds {
+pub(crate) fn check_feeds(
+    history: &History,
+    trust_reads: bool,
+    liveness_excuse: Option<&str>,
+) -> FeedCheckResult {
     if history.feeds.openings.is_empty() {
-        return JudgedFeeds::default();
+        return FeedCheckResult::default();
     }
-    let context = Context::new(history, reads_hold);
-    let coverage = Coverage::new(&context);
-    let (mut broken, seen) = apply_fast_rules(&context, &coverage);
+    let context = FeedContext::new(history, trust_reads);
+    let coverage = FeedCoverage::new(&context);
+    let (mut violations, logs) = apply_fast_rules(&context, &coverage);
     let mut n_unsearched = 0;
     // Liveness may turn out to be unknown, so the search still looks for a violation of safety.
-    let is_decided = |broken: &Broken| broken.rule != Rule::NeverCame || restless.is_none();
-    if !broken.iter().any(is_decided) && !coverage.keys_match_nothing() {
-        let searched = search::judge(&context, &seen, broken.is_empty());
-        broken.extend(searched.broken);
+    let is_decided = |violations: &FeedViolation| {
+        violations.rule != FeedRule::NeverDelivered || liveness_excuse.is_none()
+    };
+    if !violations.iter().any(is_decided) && !coverage.has_only_unused_keys() {
+        let searched = search::search_feeds(&context, &logs, violations.is_empty());
+        violations.extend(searched.violation);
         n_unsearched = searched.n_unsearched;
     }
-    let mut findings = findings(broken, restless);
+    let mut findings = group_into_findings(violations, liveness_excuse);
     if findings.iter().all(|finding| finding.verdict != Verdict::Invalid) {
-        findings.extend(coverage.undecided(&context));
+        findings.extend(coverage.inconclusive_finding(&context));
     }
-    JudgedFeeds { findings, notes: coverage.notes(&context, n_unsearched) }
+    FeedCheckResult { findings, notes: coverage.notes(&context, n_unsearched) }
 }
 
 /// Applies every rule but the search. Returns the violations and each subscription's delivery log.
-fn apply_fast_rules(context: &Context<'_>, coverage: &Coverage<'_>) -> (Vec<Broken>, Vec<Seen>) {
-    let mut broken = Vec::new();
-    let known = Known::new(context, &mut broken);
-    let mut shown = Shown::new(context.written.writes.len());
-    let last_writes = &missing::last_writes(context);
-    let mut all = Vec::new();
-    for number in 0..context.history.feeds.openings.len() {
-        let n_broken = broken.len();
-        let mut seen = sequence::judge(context, number, &mut shown, &mut broken);
-        windows::narrow(context, &mut seen);
-        let missing =
-            Missing { context, number, seen: &seen, known: &known, shown: &shown, last_writes };
-        let by_time = || if coverage.keys_match_nothing() { None } else { missing.by_time() };
+fn apply_fast_rules(
+    context: &FeedContext<'_>,
+    coverage: &FeedCoverage<'_>,
+) -> (Vec<FeedViolation>, Vec<DeliveryLog>) {
+    let mut violations = Vec::new();
+    let revisions = RevisionLog::new(context, &mut violations);
+    let mut deliveries = LastDeliveries::new(context.table.writes.len());
+    let last_writes = &missing::latest_write_deadlines(context);
+    let mut logs = Vec::new();
+    for index in 0..context.history.feeds.openings.len() {
+        let n_violations = violations.len();
+        let mut log = sequence::check_sequence(context, index, &mut deliveries, &mut violations);
+        windows::tighten_deadlines(context, &mut log);
+        let missing = MissingEventCheck {
+            context,
+            index,
+            log: &log,
+            revisions: &revisions,
+            deliveries: &deliveries,
+            last_writes,
+        };
+        let by_time =
+            || if coverage.has_only_unused_keys() { None } else { missing.find_by_time() };
         // A misplaced event also leaves its write without an event; do not report both.
-        let has_misplaced_event = broken.len() > n_broken;
-        let unexplained = windows::event_without_write(context, number, &seen)
+        let has_misplaced_event = violations.len() > n_violations;
+        let unexplained = windows::find_unmatched_event(context, index, &log)
             .filter(|_| !has_misplaced_event && !context.has_retries);
-        broken.extend(missing.by_revision().or(unexplained).or_else(by_time));
-        all.push(seen.summary());
+        violations.extend(missing.find_by_revision().or(unexplained).or_else(by_time));
+        logs.push(log.into_summary());
     }
-    compared::judge(context, &mut all, &mut broken);
-    if broken.is_empty() {
-        broken.extend(known.revisions_against_time(context));
+    agreement::check_agreement(context, &mut logs, &mut violations);
+    if violations.is_empty() {
+        violations.extend(revisions.find_real_time_violation(context));
     }
-    (broken, all)
+    (violations, logs)
 }
 
 /// Returns one finding per violated rule, based on the first violation of that rule.
-fn findings(mut broken: Vec<Broken>, restless: Option<&str>) -> Vec<RuleFinding> {
+fn group_into_findings(
+    mut violations: Vec<FeedViolation>,
+    liveness_excuse: Option<&str>,
+) -> Vec<RuleFinding> {
     // The sort is stable, so the first violation of each rule stays first.
-    broken.light_sort_by_key(|broken| broken.rule);
+    violations.light_sort_by_key(|violations| violations.rule);
     let mut findings: Vec<RuleFinding> = Vec::new();
-    for same in broken.chunk_by(|one, other| one.rule == other.rule) {
-        let Broken { rule, message, evidence } = &same[0];
+    for same in violations.chunk_by(|one, other| one.rule == other.rule) {
+        let FeedViolation { rule, message, evidence } = &same[0];
         let more = (same.len() > 1).then(|| format!("{} more of the same kind", same.len() - 1));
-        let finding = match restless.filter(|_| *rule == Rule::NeverCame) {
+        let finding = match liveness_excuse.filter(|_| *rule == FeedRule::NeverDelivered) {
             Some(why) => {
                 let message = format!("{message}, but liveness cannot be checked: {why}");
                 RuleFinding::new(FEEDS, Verdict::Unknown, message)
             }
-            None if *rule == Rule::NeverCame => {
-                RuleFinding::broken(FEEDS, Class::Liveness, message.clone())
+            None if *rule == FeedRule::NeverDelivered => {
+                RuleFinding::violation(FEEDS, ViolationClass::Liveness, message.clone())
             }
-            None => RuleFinding::broken(FEEDS, Class::Safety, message.clone()),
+            None => RuleFinding::violation(FEEDS, ViolationClass::Safety, message.clone()),
         };
         findings.push(finding.with_evidence(evidence.iter().cloned().chain(more)));
     }

@@ -3,88 +3,98 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::clock::NEVER;
-use super::context::Context;
-use super::seen::{Progress, Seen};
-use super::windows::{self, Window};
-use super::written::{Match, NONE, Write};
-use super::{Broken, Rule, words};
-use crate::history::feeds::{Content, Item, Opening, What};
+use super::context::FeedContext;
+use super::delivery::{DeliveryLog, ScopeProgress};
+use super::windows::{self, ChangeWindow};
+use super::writes::{ClientWrite, NONE, WriteMatch};
+use super::{FeedRule, FeedViolation, explain};
+use crate::history::feeds::{FeedItem, FeedPayload, FeedSubscription, FeedValue};
 
 /// The last event that delivered each write. Shared by all subscriptions to avoid rebuilding it.
-pub(super) struct Shown(Vec<[u32; 2]>);
+pub(super) struct LastDeliveries(Vec<[u32; 2]>);
 
-impl Shown {
-    pub(super) fn new(n_writes: usize) -> Shown {
-        Shown(vec![[0; 2]; n_writes])
+impl LastDeliveries {
+    pub(super) fn new(n_writes: usize) -> LastDeliveries {
+        LastDeliveries(vec![[0; 2]; n_writes])
     }
 
     /// Returns the (subscription, item) that last delivered `write`.
-    pub(super) fn last(&self, write: u32) -> Option<(usize, u32)> {
-        let [opening, item] = self.0[write as usize];
-        Some((opening.checked_sub(1)? as usize, item))
+    pub(super) fn get(&self, write: u32) -> Option<(usize, u32)> {
+        let [subscription, item] = self.0[write as usize];
+        Some((subscription.checked_sub(1)? as usize, item))
     }
 
-    fn set(&mut self, write: u32, opening: usize, item: u32) {
-        self.0[write as usize] = [opening as u32 + 1, item];
+    fn set(&mut self, write: u32, subscription: usize, item: u32) {
+        self.0[write as usize] = [subscription as u32 + 1, item];
     }
 }
 
 /// An event of the subscription under check, with the writes that it matches.
 #[derive(Clone, Copy)]
-struct Event {
+struct MatchedEvent {
     item: u32,
     key: u32,
-    value: Content,
+    value: FeedValue,
     revision: Option<i64>,
     starts_message: bool,
-    found: Match,
+    matched: WriteMatch,
 }
 
 /// Checks the event sequence of one subscription, and returns its delivery log.
-pub(super) fn judge(
-    context: &Context<'_>,
-    number: usize,
-    shown: &mut Shown,
-    broken: &mut Vec<Broken>,
-) -> Seen {
-    let opening = context.opening(number);
-    let is_unnumbered = |item: &Item| item.revision.is_none();
-    let mut sequence = Sequence {
+pub(super) fn check_sequence(
+    context: &FeedContext<'_>,
+    index: usize,
+    deliveries: &mut LastDeliveries,
+    violations: &mut Vec<FeedViolation>,
+) -> DeliveryLog {
+    let subscription = context.subscription(index);
+    let lacks_revision = |item: &FeedItem| item.revision.is_none();
+    let mut checker = SequenceChecker {
         context,
-        number,
-        opening,
-        shown,
-        broken,
-        may_repeat_anything: context.allowed.again && opening.items.iter().any(is_unnumbered),
-        seen: Seen::default(),
+        index,
+        subscription,
+        deliveries,
+        violations,
+        may_repeat_anything: context.relaxed.duplicates
+            && subscription.items.iter().any(lacks_revision),
+        log: DeliveryLog::default(),
         reads: FxHashMap::default(),
         transactions: FxHashMap::default(),
         groups: FxHashSet::default(),
-        old: FxHashSet::default(),
+        pre_history: FxHashSet::default(),
     };
-    let mut scopes: FxHashMap<u32, Progress> = FxHashMap::default();
-    for ((item, line), &found) in (0..).zip(&opening.items).zip(&context.written.matches[number]) {
+    let mut scopes: FxHashMap<u32, ScopeProgress> = FxHashMap::default();
+    for ((item, line), &matched) in
+        (0..).zip(&subscription.items).zip(&context.table.matches[index])
+    {
         let revision = line.revision;
-        let What::Event { key, value, place } = line.what else {
-            sequence.seen.bookmark = sequence.seen.bookmark.max(revision.map(|it| (it, item)));
+        let FeedPayload::Event { key, value, place: position } = line.what else {
+            checker.log.bookmark = checker.log.bookmark.max(revision.map(|it| (it, item)));
             continue;
         };
-        let event = Event { item, key, value, revision, starts_message: place == Some(0), found };
-        sequence.take(event, scopes.entry(context.allowed.scope(key)).or_default());
+        let event = MatchedEvent {
+            item,
+            key,
+            value,
+            revision,
+            starts_message: position == Some(0),
+            matched,
+        };
+        checker.check_event(event, scopes.entry(context.relaxed.scope(key)).or_default());
     }
-    sequence.seen.scopes = scopes;
-    sequence.seen
+    checker.log.scopes = scopes;
+    checker.log
 }
 
-struct Sequence<'a> {
-    context: &'a Context<'a>,
-    number: usize,
-    opening: &'a Opening,
-    shown: &'a mut Shown,
-    broken: &'a mut Vec<Broken>,
+struct SequenceChecker<'a> {
+    context: &'a FeedContext<'a>,
+    index: usize,
+    subscription: &'a FeedSubscription,
+    deliveries: &'a mut LastDeliveries,
+    violations: &'a mut Vec<FeedViolation>,
     /// Whether duplicates are allowed and some events lack the revision that would identify them.
     may_repeat_anything: bool,
-    seen: Seen,
+    log: DeliveryLog,
     /// Per key, the latest read of a delivered value, as (invocation time, read, item).
     reads: FxHashMap<u32, (u64, u32, u32)>,
     /// Last delivered item of each operation that has several writes.
@@ -92,294 +102,353 @@ struct Sequence<'a> {
     /// Write groups from which a write has been delivered.
     groups: FxHashSet<u32>,
     /// Keys and values of the events that may predate the history.
-    old: FxHashSet<(u32, Content)>,
+    pre_history: FxHashSet<(u32, FeedValue)>,
 }
 
-impl<'a> Sequence<'a> {
-    fn take(&mut self, event: Event, progress: &mut Progress) {
+impl<'a> SequenceChecker<'a> {
+    fn check_event(&mut self, event: MatchedEvent, progress: &mut ScopeProgress) {
         let (context, item) = (self.context, self.item(event.item));
-        if self.opening.filter.is_none() {
-            self.seen.keys.insert(event.key);
+        if self.subscription.filter.is_none() {
+            self.log.keys.insert(event.key);
         }
-        let group = match event.found {
-            Match::Unique(write) => context.write(write).group,
-            Match::Among(group) => group,
-            Match::Uncompared | Match::Unwritten => NONE,
+        let group = match event.matched {
+            WriteMatch::Unique(write) => context.write(write).group,
+            WriteMatch::Ambiguous(group) => group,
+            WriteMatch::Uncompared | WriteMatch::Unwritten => NONE,
         };
-        let before = event.revision.and_then(|it| self.seen.insert(it, event.key, event.item));
-        if before.is_some_and(|before| self.repeats_revision(before, event)) {
+        let before = event.revision.and_then(|it| self.log.insert(it, event.key, event.item));
+        if before.is_some_and(|before| self.check_repeated_revision(before, event)) {
             return;
         }
-        let is_redelivery = context.is_redelivery(self.opening, item);
-        let may_repeat = context.allowed.again
+        let is_redelivery = context.is_redelivery(self.subscription, item);
+        let may_repeat = context.relaxed.duplicates
             && group != NONE
             && !self.groups.insert(group)
             && (self.may_repeat_anything || before.is_some());
-        if let Match::Unique(write) = event.found {
-            self.after_invocation(event, context.write(write));
-            if self.repeats_write(event, write) {
+        if let WriteMatch::Unique(write) = event.matched {
+            self.check_arrival_time(event, context.write(write));
+            if self.check_repeated_write(event, write) {
                 return;
             }
         }
         if let Some(revision) = event.revision.filter(|_| !is_redelivery && !may_repeat) {
-            self.by_revision(revision, event, progress);
+            self.check_revision_order(revision, event, progress);
             progress.highest_revision = progress.highest_revision.max(Some((revision, event.item)));
             progress.lowest_revision =
                 Some(progress.lowest_revision.map_or(revision, |lowest| lowest.min(revision)));
         }
-        let may_be_old = !matches!(event.found, Match::Unique(_) | Match::Uncompared)
-            && (progress.recorded.is_none()
+        let may_be_old = !matches!(event.matched, WriteMatch::Unique(_) | WriteMatch::Uncompared)
+            && (progress.last_new_item.is_none()
                 || is_redelivery
-                || context.allowed.again && self.old.contains(&(event.key, event.value)))
-            && context.may_be_old(self.opening, item, event.found);
+                || context.relaxed.duplicates
+                    && self.pre_history.contains(&(event.key, event.value)))
+            && context.may_predate_history(self.subscription, item, event.matched);
         if may_be_old {
-            self.old.insert((event.key, event.value));
+            self.pre_history.insert((event.key, event.value));
         }
         let is_new_change = !may_be_old && !may_repeat;
-        let mut by_ns = if is_new_change { context.clock.arrived(item) } else { NEVER };
-        match event.found {
-            Match::Unwritten if !may_be_old => return self.invented(event, progress),
-            Match::Unwritten | Match::Uncompared => return,
+        let mut deadline_ns = if is_new_change { context.clock.arrived_ns(item) } else { NEVER };
+        match event.matched {
+            WriteMatch::Unwritten if !may_be_old => return self.report_spurious(event, progress),
+            WriteMatch::Unwritten | WriteMatch::Uncompared => return,
             _ if is_redelivery => return,
             _ if !is_new_change => {}
-            Match::Unique(write) => {
-                self.by_write(event, write, progress);
-                by_ns = by_ns.min(context.write(write).by_ns);
+            WriteMatch::Unique(write) => {
+                self.check_write_order(event, write, progress);
+                deadline_ns = deadline_ns.min(context.write(write).deadline_ns);
             }
-            Match::Among(group) => {
-                let from_ns = progress.latest.map_or(0, |(after_ns, ..)| after_ns);
-                let first = windows::first_candidate(&context.written, group, from_ns);
-                let first = first.map(|write| (context.write(write).after_ns, event.item, write));
-                progress.latest = progress.latest.max(first);
+            WriteMatch::Ambiguous(group) => {
+                let from_ns = progress.latest_write.map_or(0, |(earliest_ns, ..)| earliest_ns);
+                let first = windows::first_candidate(&context.table, group, from_ns);
+                let first =
+                    first.map(|write| (context.write(write).earliest_ns, event.item, write));
+                progress.latest_write = progress.latest_write.max(first);
             }
         }
         if is_new_change {
-            progress.recorded = Some(event.item);
-            progress.first_by_ns = progress.first_by_ns.min(by_ns);
+            progress.last_new_item = Some(event.item);
+            progress.first_deadline_ns = progress.first_deadline_ns.min(deadline_ns);
         }
-        if context.allowed.coalesced || !context.written.groups.is_empty() {
-            let after_ns = progress.latest.map_or(0, |(after_ns, ..)| after_ns);
-            let Event { item, key, .. } = event;
-            self.seen.windows.push(Window { after_ns, by_ns, item, key, group, is_new_change });
+        if context.relaxed.coalesced || !context.table.groups.is_empty() {
+            let earliest_ns = progress.latest_write.map_or(0, |(earliest_ns, ..)| earliest_ns);
+            let MatchedEvent { item, key, .. } = event;
+            self.log.windows.push(ChangeWindow {
+                earliest_ns,
+                deadline_ns,
+                item,
+                key,
+                group,
+                is_new_change,
+            });
         }
     }
 
-    fn item(&self, item: u32) -> &'a Item {
-        &self.opening.items[item as usize]
+    fn item(&self, item: u32) -> &'a FeedItem {
+        &self.subscription.items[item as usize]
     }
 
-    fn line(&self, item: u32) -> String {
-        words::item(self.context, self.item(item))
+    fn format_item(&self, item: u32) -> String {
+        explain::format_item(self.context, self.item(item))
     }
 
-    fn operation(&self, number: u32) -> String {
-        words::operation(self.context, number)
+    fn format_operation(&self, index: u32) -> String {
+        explain::format_operation(self.context, index)
     }
 
-    fn change(&self, event: Event) -> String {
-        words::change(self.context, event.key, event.value, event.revision)
+    fn format_change(&self, event: MatchedEvent) -> String {
+        explain::format_change(self.context, event.key, event.value, event.revision)
     }
 
     /// Records a violation whose message is the feed's name followed by `detail`.
-    fn report(&mut self, rule: Rule, what: String, evidence: Vec<String>) {
-        let message = format!("{} {what}", words::feed(self.opening));
-        self.broken.push(Broken { rule, message, evidence });
+    fn report(&mut self, rule: FeedRule, detail: String, evidence: Vec<String>) {
+        let message = format!("{} {detail}", explain::format_feed(self.subscription));
+        self.violations.push(FeedViolation { rule, message, evidence });
     }
 
-    fn again(&mut self, before: u32, event: Event) {
-        if !self.context.allowed.again {
-            let what = format!("delivered {} twice within one subscription", self.change(event));
-            self.report(Rule::Again, what, vec![self.line(before), self.line(event.item)]);
+    fn report_duplicate(&mut self, before: u32, event: MatchedEvent) {
+        if !self.context.relaxed.duplicates {
+            let detail =
+                format!("delivered {} twice within one subscription", self.format_change(event));
+            self.report(
+                FeedRule::Duplicate,
+                detail,
+                vec![self.format_item(before), self.format_item(event.item)],
+            );
         }
     }
 
     /// Checks an event that has the same key and revision as item `before`. Returns true if it
     /// definitely is not a further change of the same transaction.
-    fn repeats_revision(&mut self, before: u32, event: Event) -> bool {
-        let What::Event { value, .. } = self.item(before).what else { return false };
-        let written = &self.context.written;
-        let has_values = ![value, event.value].contains(&Content::UNSTATED);
-        if !written.is_compared(event.key) {
+    fn check_repeated_revision(&mut self, before: u32, event: MatchedEvent) -> bool {
+        let FeedPayload::Event { value, .. } = self.item(before).what else { return false };
+        let table = &self.context.table;
+        let has_values = ![value, event.value].contains(&FeedValue::UNSTATED);
+        if !table.is_comparable(event.key) {
             let is_same = has_values && value == event.value;
             if is_same {
-                self.again(before, event);
+                self.report_duplicate(before, event);
             }
             return is_same;
         }
-        if written.keys[event.key as usize].is_rewritten {
+        if table.keys[event.key as usize].is_rewritten {
             return false;
         }
         if has_values && value != event.value {
-            let what = format!(
+            let detail = format!(
                 "delivered {} and also a different value at the same revision",
-                self.change(event)
+                self.format_change(event)
             );
-            self.report(Rule::Contradicted, what, vec![self.line(before), self.line(event.item)]);
+            self.report(
+                FeedRule::Contradiction,
+                detail,
+                vec![self.format_item(before), self.format_item(event.item)],
+            );
         } else {
-            self.again(before, event);
+            self.report_duplicate(before, event);
         }
         true
     }
 
     /// Records the delivery of `write`. Returns whether this subscription had already delivered it.
-    fn repeats_write(&mut self, event: Event, write: u32) -> bool {
+    fn check_repeated_write(&mut self, event: MatchedEvent, write: u32) -> bool {
         let context = self.context;
-        let Some((opening, before)) = self.shown.last(write) else {
-            self.shown.set(write, self.number, event.item);
+        let Some((subscription, before)) = self.deliveries.get(write) else {
+            self.deliveries.set(write, self.index, event.item);
             return false;
         };
-        let earlier = &context.opening(opening).items[before as usize];
-        let is_same_opening = opening == self.number;
+        let earlier = &context.subscription(subscription).items[before as usize];
+        let is_same_feed = subscription == self.index;
         let revisions = earlier.revision.zip(event.revision);
         if revisions.is_some_and(|(one, other)| one != other) {
             if !context.has_retries {
-                let what = format!(
+                let detail = format!(
                     "delivered {}, but the same write was also delivered with a different \
                          revision",
-                    self.change(event)
+                    self.format_change(event)
                 );
-                let operation = self.operation(context.write(write).operation);
-                let evidence =
-                    vec![words::item(context, earlier), self.line(event.item), operation];
-                let rule = if is_same_opening { Rule::Again } else { Rule::Contradicted };
-                self.report(rule, what, evidence);
+                let operation = self.format_operation(context.write(write).operation);
+                let evidence = vec![
+                    explain::format_item(context, earlier),
+                    self.format_item(event.item),
+                    operation,
+                ];
+                let rule = if is_same_feed { FeedRule::Duplicate } else { FeedRule::Contradiction };
+                self.report(rule, detail, evidence);
             }
-        } else if is_same_opening && (revisions.is_some() || !context.has_retries) {
-            self.again(before, event);
+        } else if is_same_feed && (revisions.is_some() || !context.has_retries) {
+            self.report_duplicate(before, event);
         }
-        if !is_same_opening || earlier.revision.is_none() {
-            self.shown.set(write, self.number, event.item);
+        if !is_same_feed || earlier.revision.is_none() {
+            self.deliveries.set(write, self.index, event.item);
         }
-        is_same_opening
+        is_same_feed
     }
 
-    fn after_invocation(&mut self, event: Event, write: &Write) {
+    fn check_arrival_time(&mut self, event: MatchedEvent, write: &ClientWrite) {
         let item = self.item(event.item);
-        if self.context.clock.arrived(item) < write.after_ns {
-            let what = format!("delivered {} before that write was invoked", self.change(event));
-            let evidence =
-                vec![words::arrival(self.context, item), self.operation(write.operation)];
-            self.report(Rule::Invented, what, evidence);
+        if self.context.clock.arrived_ns(item) < write.earliest_ns {
+            let detail =
+                format!("delivered {} before that write was invoked", self.format_change(event));
+            let evidence = vec![
+                explain::format_arrival(self.context, item),
+                self.format_operation(write.operation),
+            ];
+            self.report(FeedRule::Spurious, detail, evidence);
         }
     }
 
     /// Checks the revision of a new event against the bookmark, the start and earlier events.
-    fn by_revision(&mut self, revision: i64, event: Event, progress: &Progress) {
-        if let Some((bookmark, item)) = self.seen.bookmark.filter(|(it, _)| revision <= *it) {
-            let what = format!(
+    fn check_revision_order(
+        &mut self,
+        revision: i64,
+        event: MatchedEvent,
+        progress: &ScopeProgress,
+    ) {
+        if let Some((bookmark, item)) = self.log.bookmark.filter(|(it, _)| revision <= *it) {
+            let detail = format!(
                 "delivered {} after its bookmark at revision {bookmark}, which guarantees that \
                  all changes up to that revision were already delivered",
-                self.change(event)
+                self.format_change(event)
             );
-            let evidence = vec![self.line(item), self.line(event.item)];
-            return self.report(Rule::AfterBookmark, what, evidence);
+            let evidence = vec![self.format_item(item), self.format_item(event.item)];
+            return self.report(FeedRule::AfterBookmark, detail, evidence);
         }
-        if let Some(from) = self.opening.from.filter(|&from| revision < from) {
-            let what = format!(
+        if let Some(from) = self.subscription.from.filter(|&from| revision < from) {
+            let detail = format!(
                 "delivered {}, although the subscription started at revision {from}",
-                self.change(event)
+                self.format_change(event)
             );
-            let line = self.opening.line;
-            let asked = format!("line {line}: the subscription started at revision {from}");
-            return self.report(Rule::OutOfOrder, what, vec![asked, self.line(event.item)]);
+            let line = self.subscription.line;
+            let start = format!("line {line}: the subscription started at revision {from}");
+            return self.report(
+                FeedRule::OutOfOrder,
+                detail,
+                vec![start, self.format_item(event.item)],
+            );
         }
         let Some((highest, item)) = progress.highest_revision else { return };
         if revision < highest {
-            let what = format!(
+            let detail = format!(
                 "delivered revisions out of order: {} arrived after revision {highest}",
-                self.change(event)
+                self.format_change(event)
             );
-            self.report(Rule::OutOfOrder, what, vec![self.line(item), self.line(event.item)]);
+            self.report(
+                FeedRule::OutOfOrder,
+                detail,
+                vec![self.format_item(item), self.format_item(event.item)],
+            );
         } else if revision == highest && self.is_next_message(item, event) {
-            let what = format!(
+            let detail = format!(
                 "split the changes of one transaction (revision {revision}) across two messages"
             );
-            self.report(Rule::Split, what, vec![self.line(item), self.line(event.item)]);
+            self.report(
+                FeedRule::SplitTransaction,
+                detail,
+                vec![self.format_item(item), self.format_item(event.item)],
+            );
         }
     }
 
-    fn is_next_message(&self, before: u32, event: Event) -> bool {
-        event.starts_message && matches!(self.item(before).what, What::Event { place: Some(_), .. })
+    fn is_next_message(&self, before: u32, event: MatchedEvent) -> bool {
+        event.starts_message
+            && matches!(self.item(before).what, FeedPayload::Event { place: Some(_), .. })
     }
 
-    fn invented(&mut self, event: Event, progress: &Progress) {
-        let failed = self.context.written.failed.get(&(event.key, event.value));
-        let refused = failed.map(|&operation| self.operation(operation));
+    fn report_spurious(&mut self, event: MatchedEvent, progress: &ScopeProgress) {
+        let failed = self.context.table.failed.get(&(event.key, event.value));
+        let failed_write = failed.map(|&operation| self.format_operation(operation));
         let why = match (failed, event.value) {
             (Some(_), _) => "although that write definitely failed",
-            (None, Content::Null) => "which no client requested",
+            (None, FeedValue::Null) => "which no client requested",
             (None, _) => "which no client wrote",
         };
-        let before = progress.recorded.filter(|_| failed.is_none()).map(|item| self.line(item));
-        let evidence = before.into_iter().chain([self.line(event.item)]).chain(refused).collect();
-        self.report(Rule::Invented, format!("delivered {}, {why}", self.change(event)), evidence);
+        let before =
+            progress.last_new_item.filter(|_| failed.is_none()).map(|item| self.format_item(item));
+        let evidence =
+            before.into_iter().chain([self.format_item(event.item)]).chain(failed_write).collect();
+        self.report(
+            FeedRule::Spurious,
+            format!("delivered {}, {why}", self.format_change(event)),
+            evidence,
+        );
     }
 
     /// Checks the first event of a uniquely matched write against real-time order and reads.
-    fn by_write(&mut self, event: Event, number: u32, progress: &mut Progress) {
+    fn check_write_order(&mut self, event: MatchedEvent, index: u32, progress: &mut ScopeProgress) {
         let context = self.context;
-        let write = context.write(number);
+        let write = context.write(index);
         if event.revision.is_none() {
-            self.seen.unnumbered.push((number, event.item));
+            self.log.without_revision.push((index, event.item));
         }
         // A change that took effect before another was invoked must be delivered first.
-        if let Some((_, item, later)) = progress.latest.filter(|it| write.by_ns < it.0) {
-            let what = format!(
+        if let Some((_, item, later)) = progress.latest_write.filter(|it| write.deadline_ns < it.0)
+        {
+            let detail = format!(
                 "delivered changes out of order: {} took effect before another write was invoked, \
                  but arrived after that write's event",
-                self.change(event)
+                self.format_change(event)
             );
             let evidence = vec![
-                self.line(item),
-                self.line(event.item),
-                self.operation(write.confirmed_by),
-                self.operation(context.write(later).operation),
+                self.format_item(item),
+                self.format_item(event.item),
+                self.format_operation(write.confirmed_by),
+                self.format_operation(context.write(later).operation),
             ];
-            self.report(Rule::OutOfOrder, what, evidence);
+            self.report(FeedRule::OutOfOrder, detail, evidence);
         }
-        progress.latest = progress.latest.max(Some((write.after_ns, event.item, number)));
-        if write.has_siblings && !context.allowed.per_key {
-            self.by_transaction(event, write, progress);
+        progress.latest_write =
+            progress.latest_write.max(Some((write.earliest_ns, event.item, index)));
+        if write.has_siblings && !context.relaxed.per_key {
+            self.check_atomicity(event, write, progress);
         }
-        progress.operation = Some(write.operation);
-        if let Some(&(_, read, before)) = self.reads.get(&event.key).filter(|it| write.by_ns < it.0)
+        progress.last_operation = Some(write.operation);
+        if let Some(&(_, read, before)) =
+            self.reads.get(&event.key).filter(|it| write.deadline_ns < it.0)
         {
-            let what = format!(
+            let detail = format!(
                 "disagrees with reads on the order of changes: {} had already taken effect, but a \
                  later read still returned a value that comes earlier in the feed",
-                self.change(event)
+                self.format_change(event)
             );
             let evidence = vec![
-                self.line(before),
-                self.line(event.item),
-                self.operation(write.confirmed_by),
-                self.operation(read),
+                self.format_item(before),
+                self.format_item(event.item),
+                self.format_operation(write.confirmed_by),
+                self.format_operation(read),
             ];
-            self.report(Rule::OutOfOrder, what, evidence);
+            self.report(FeedRule::OutOfOrder, detail, evidence);
         }
         if write.last_read != NONE {
-            let read_ns = context.clock.invoked(context.operation(write.last_read));
+            let read_ns = context.clock.invoked_ns(context.operation(write.last_read));
             let latest = self.reads.entry(event.key).or_default();
             *latest = (*latest).max((read_ns, write.last_read, event.item));
         }
     }
 
     /// Checks that the changes of one transaction are consecutive and arrive in one message.
-    fn by_transaction(&mut self, event: Event, write: &Write, progress: &Progress) {
+    fn check_atomicity(
+        &mut self,
+        event: MatchedEvent,
+        write: &ClientWrite,
+        progress: &ScopeProgress,
+    ) {
         let Some(before) = self.transactions.insert(write.operation, event.item) else { return };
         let is_found_by_revision =
             event.revision.is_some() && self.item(before).revision == event.revision;
-        let how = if progress.operation != Some(write.operation) {
+        let how = if progress.last_operation != Some(write.operation) {
             "with another change between them"
         } else if self.is_next_message(before, event) && !is_found_by_revision {
             "in two separate messages"
         } else {
             return;
         };
-        let evidence =
-            vec![self.line(before), self.line(event.item), self.operation(write.operation)];
+        let evidence = vec![
+            self.format_item(before),
+            self.format_item(event.item),
+            self.format_operation(write.operation),
+        ];
         self.report(
-            Rule::Split,
+            FeedRule::SplitTransaction,
             format!("delivered the changes of one transaction {how}"),
             evidence,
         );

@@ -12,16 +12,16 @@ use std::collections::BinaryHeap;
 use rustc_hash::FxHashMap;
 
 use super::clock::NEVER;
-use super::context::Context;
-use super::seen::Seen;
-use super::written::{NONE, Written};
-use super::{Broken, Rule, words};
+use super::context::FeedContext;
+use super::delivery::DeliveryLog;
+use super::writes::{NONE, WriteTable};
+use super::{FeedRule, FeedViolation, explain};
 
 /// The time window in which the change of an event took effect.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Window {
-    pub(super) after_ns: u64,
-    pub(super) by_ns: u64,
+pub(super) struct ChangeWindow {
+    pub(super) earliest_ns: u64,
+    pub(super) deadline_ns: u64,
     pub(super) item: u32,
     pub(super) key: u32,
     /// Group of the writes that match the event, or [`NONE`] if its write is in no group.
@@ -31,117 +31,132 @@ pub(super) struct Window {
 }
 
 /// Returns the first write of `group` that may have taken effect at or after `from_ns`.
-pub(super) fn first_candidate(written: &Written<'_>, group: u32, from_ns: u64) -> Option<u32> {
-    let group = &written.groups[group as usize];
-    group.writes.get(group.latest_by_ns.partition_point(|&by_ns| by_ns < from_ns)).copied()
+pub(super) fn first_candidate(table: &WriteTable<'_>, group: u32, from_ns: u64) -> Option<u32> {
+    let group = &table.groups[group as usize];
+    group
+        .writes
+        .get(group.max_deadlines_ns.partition_point(|&deadline_ns| deadline_ns < from_ns))
+        .copied()
 }
 
 /// Tightens each window's deadline using the later windows, then sorts the windows by group.
-pub(super) fn narrow(context: &Context<'_>, seen: &mut Seen) {
+pub(super) fn tighten_deadlines(context: &FeedContext<'_>, log: &mut DeliveryLog) {
     let mut limits: FxHashMap<u32, u64> = FxHashMap::default();
-    for window in seen.windows.iter_mut().rev() {
-        let limit_ns = limits.entry(context.allowed.scope(window.key)).or_insert(NEVER);
-        window.by_ns = window.by_ns.min(*limit_ns);
-        let group = context.written.groups.get(window.group as usize);
+    for window in log.windows.iter_mut().rev() {
+        let limit_ns = limits.entry(context.relaxed.scope(window.key)).or_insert(NEVER);
+        window.deadline_ns = window.deadline_ns.min(*limit_ns);
+        let group = context.table.groups.get(window.group as usize);
         if let Some(group) = group.filter(|_| window.is_new_change) {
-            let has_begun = |write: &u32| context.write(*write).after_ns <= window.by_ns;
-            let latest_ns = group.latest_by_ns[..group.writes.partition_point(has_begun)].last();
-            window.by_ns = latest_ns.map_or(window.by_ns, |ns| window.by_ns.min(*ns));
+            let is_invoked = |write: &u32| context.write(*write).earliest_ns <= window.deadline_ns;
+            let latest_ns =
+                group.max_deadlines_ns[..group.writes.partition_point(is_invoked)].last();
+            window.deadline_ns =
+                latest_ns.map_or(window.deadline_ns, |ns| window.deadline_ns.min(*ns));
         }
-        *limit_ns = window.by_ns;
+        *limit_ns = window.deadline_ns;
     }
-    for (scope, by_ns) in limits {
-        seen.scopes.entry(scope).and_modify(|progress| progress.first_by_ns = by_ns);
+    for (scope, deadline_ns) in limits {
+        log.scopes.entry(scope).and_modify(|progress| progress.first_deadline_ns = deadline_ns);
     }
-    if !context.allowed.coalesced {
-        seen.windows.retain(|window| window.group != NONE);
+    if !context.relaxed.coalesced {
+        log.windows.retain(|window| window.group != NONE);
     }
-    seen.windows.sort_by_key(|window| window.group);
+    log.windows.sort_by_key(|window| window.group);
 }
 
 /// An earliest-deadline-first queue that admits writes in invocation order.
-struct Waiting<'a> {
-    written: &'a Written<'a>,
-    not_begun: &'a [u32],
-    begun: BinaryHeap<Reverse<(u64, u32)>>,
+struct DeadlineQueue<'a> {
+    table: &'a WriteTable<'a>,
+    upcoming: &'a [u32],
+    invoked: BinaryHeap<Reverse<(u64, u32)>>,
 }
 
-impl<'a> Waiting<'a> {
-    fn new(written: &'a Written<'a>, writes: &'a [u32]) -> Waiting<'a> {
-        Waiting { written, not_begun: writes, begun: BinaryHeap::new() }
+impl<'a> DeadlineQueue<'a> {
+    fn new(table: &'a WriteTable<'a>, writes: &'a [u32]) -> DeadlineQueue<'a> {
+        DeadlineQueue { table, upcoming: writes, invoked: BinaryHeap::new() }
     }
 
     /// Pops the write with the earliest deadline among those invoked by `time_ns`.
-    fn take(&mut self, by_ns: u64) -> Option<(u64, u32)> {
-        while let [number, rest @ ..] = self.not_begun {
-            let write = &self.written.writes[*number as usize];
-            if write.after_ns > by_ns {
+    fn pop_earliest(&mut self, time_ns: u64) -> Option<(u64, u32)> {
+        while let [index, rest @ ..] = self.upcoming {
+            let write = &self.table.writes[*index as usize];
+            if write.earliest_ns > time_ns {
                 break;
             }
-            self.begun.push(Reverse((write.by_ns, *number)));
-            self.not_begun = rest;
+            self.invoked.push(Reverse((write.deadline_ns, *index)));
+            self.upcoming = rest;
         }
-        self.begun.pop().map(|Reverse(first)| first)
+        self.invoked.pop().map(|Reverse(first)| first)
     }
 }
 
 /// Finds the first event of a subscription for which no matching write is left.
-pub(super) fn event_without_write(
-    context: &Context<'_>,
-    number: usize,
-    seen: &Seen,
-) -> Option<Broken> {
-    let written = &context.written;
-    let unmatched = |windows: &[Window]| {
-        let group = written.groups.get(windows[0].group as usize)?;
-        let n_over = group.latest_by_ns.partition_point(|&by_ns| by_ns < windows[0].after_ns);
-        let mut waiting = Waiting::new(written, &group.writes[n_over..]);
-        let mut is_matched = |window: &Window| {
-            std::iter::from_fn(|| waiting.take(window.by_ns)).any(|it| it.0 >= window.after_ns)
+pub(super) fn find_unmatched_event(
+    context: &FeedContext<'_>,
+    index: usize,
+    log: &DeliveryLog,
+) -> Option<FeedViolation> {
+    let table = &context.table;
+    let unmatched = |windows: &[ChangeWindow]| {
+        let group = table.groups.get(windows[0].group as usize)?;
+        let n_expired = group
+            .max_deadlines_ns
+            .partition_point(|&deadline_ns| deadline_ns < windows[0].earliest_ns);
+        let mut queue = DeadlineQueue::new(table, &group.writes[n_expired..]);
+        let mut is_matched = |window: &ChangeWindow| {
+            std::iter::from_fn(|| queue.pop_earliest(window.deadline_ns))
+                .any(|it| it.0 >= window.earliest_ns)
         };
         windows.iter().filter(|it| it.is_new_change).find(|it| !is_matched(it)).copied()
     };
-    let by_group = seen.windows.chunk_by(|one, other| one.group == other.group);
+    let by_group = log.windows.chunk_by(|one, other| one.group == other.group);
     let window = by_group.filter_map(unmatched).min_by_key(|window| window.item)?;
-    let opening = context.opening(number);
+    let subscription = context.subscription(index);
     let item = window.item as usize;
-    let around = &opening.items[item.saturating_sub(1)..opening.items.len().min(item + 2)];
-    let writes = &written.groups[window.group as usize].writes;
-    let n_begun = writes.partition_point(|&write| context.write(write).after_ns <= window.by_ns);
-    let nearest = &writes[n_begun.saturating_sub(2)..writes.len().min(n_begun + 1)];
+    let around =
+        &subscription.items[item.saturating_sub(1)..subscription.items.len().min(item + 2)];
+    let writes = &table.groups[window.group as usize].writes;
+    let n_invoked =
+        writes.partition_point(|&write| context.write(write).earliest_ns <= window.deadline_ns);
+    let nearest = &writes[n_invoked.saturating_sub(2)..writes.len().min(n_invoked + 1)];
     let operations =
-        nearest.iter().map(|&it| words::operation(context, context.write(it).operation));
-    Some(Broken {
-        rule: Rule::Unexplained,
+        nearest.iter().map(|&it| explain::format_operation(context, context.write(it).operation));
+    Some(FeedViolation {
+        rule: FeedRule::Unexplained,
         message: format!(
             "{} delivered {} too many times or out of order: every write that could have produced \
              this event by then is already matched to another event",
-            words::feed(opening),
-            words::event(context, &opening.items[item])
+            explain::format_feed(subscription),
+            explain::format_event(context, &subscription.items[item])
         ),
-        evidence: around.iter().map(|it| words::arrival(context, it)).chain(operations).collect(),
+        evidence: around
+            .iter()
+            .map(|it| explain::format_arrival(context, it))
+            .chain(operations)
+            .collect(),
     })
 }
 
 /// Finds a write for which no event is left. `required` has grouped writes in invocation order.
-pub(super) fn write_without_event(
-    context: &Context<'_>,
-    seen: &Seen,
-    mut owed: Vec<u32>,
+pub(super) fn find_unmatched_write(
+    context: &FeedContext<'_>,
+    log: &DeliveryLog,
+    mut required: Vec<u32>,
 ) -> Option<u32> {
     let group_of = |write: &u32| context.write(*write).group;
-    owed.sort_by_key(group_of);
+    required.sort_by_key(group_of);
     let unmatched = |writes: &[u32]| {
         let group = group_of(&writes[0]);
-        let first = seen.windows.partition_point(|window| window.group < group);
-        let mut waiting = Waiting::new(&context.written, writes);
-        for window in seen.windows[first..].iter().take_while(|window| window.group == group) {
-            if let Some((_, write)) = waiting.take(window.by_ns).filter(|it| it.0 < window.after_ns)
+        let first = log.windows.partition_point(|window| window.group < group);
+        let mut queue = DeadlineQueue::new(&context.table, writes);
+        for window in log.windows[first..].iter().take_while(|window| window.group == group) {
+            if let Some((_, write)) =
+                queue.pop_earliest(window.deadline_ns).filter(|it| it.0 < window.earliest_ns)
             {
                 return Some(write);
             }
         }
-        waiting.take(NEVER).map(|(_, write)| write)
+        queue.pop_earliest(NEVER).map(|(_, write)| write)
     };
-    owed.chunk_by(|one, other| group_of(one) == group_of(other)).filter_map(unmatched).min()
+    required.chunk_by(|one, other| group_of(one) == group_of(other)).filter_map(unmatched).min()
 }

@@ -5,7 +5,7 @@
 //! exactly if a's completion has the smaller index). Squall orders by time, with equal times
 //! concurrent, so times are made strictly increasing: an entry keeps its own time if that is later
 //! than the previous entry's, and otherwise gets one nanosecond more. A file without times gets one
-//! entry per microsecond. [`Moments`] keeps the original times.
+//! entry per microsecond. [`TimeMapping`] keeps the original times.
 //!
 //! There are two entries per operation, so each is stored compactly, with interned names.
 
@@ -13,23 +13,23 @@ use std::borrow::Cow;
 
 use rustc_hash::FxHashSet;
 
-use super::Format;
-use super::edn::Form;
-use super::edn::json::json_of;
-use super::edn::usual::Usual;
-use super::entry::Entry;
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::event::{Event, EventType, Process};
+use super::HistoryFormat;
+use super::edn::EdnForm;
+use super::edn::fast_path::FastEdnOperation;
+use super::edn::json::form_to_json;
+use super::entry::JepsenEntry;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::event::{EventProcess, EventType, HistoryEvent};
 use crate::history::extra_fields::ExtraFields;
-use crate::history::feeds::Feeds;
-use crate::history::line::{Actor, Json, Line, Text};
-use crate::history::moments::{Moments, STEP_NS};
-use crate::history::names::Names;
-use crate::history::operation::{MISMATCH, UNSAID};
-use crate::history::pairing::{ACTORS, Pairing, may_poll};
+use crate::history::feeds::ChangeFeeds;
+use crate::history::line::{BorrowedEvent, EventValue, NameText, ProcessRef};
+use crate::history::names::NameTable;
+use crate::history::operation::{MISMATCH, UNSPECIFIED_ERROR};
+use crate::history::pairing::{EventPairer, NON_CLIENT_PROCESSES, may_poll};
+use crate::history::time_mapping::{SYNTHETIC_STEP_NS, TimeMapping};
 use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
 use crate::history::vocabulary::reports_absence;
-use crate::history::{History, Mark};
+use crate::history::{History, NonClientEvent};
 use crate::sorting::LightSort as _;
 
 /// Builds a history from the entries of a file that has `lines` lines.
@@ -37,14 +37,14 @@ use crate::sorting::LightSort as _;
 /// # Errors
 /// If only some entries have an index, an index is duplicated, or the entries contradict each
 /// other. The error gives the line, column and operation.
-pub(super) fn history(
-    entries: Vec<Entry>,
+pub(super) fn assemble_history(
+    entries: Vec<JepsenEntry>,
     lines: u64,
-    format: Format,
-) -> Result<History, ReadError> {
-    let mut assembly = Assembly::of(format);
-    entries.into_iter().try_for_each(|entry| assembly.take(entry))?;
-    assembly.finish(lines)
+    format: HistoryFormat,
+) -> Result<History, HistoryReadError> {
+    let mut assembler = HistoryAssembler::new(format);
+    entries.into_iter().try_for_each(|entry| assembler.push_entry(entry))?;
+    assembler.finish(lines)
 }
 
 /// Sentinels for an absent ID or column, and for an absent time or index.
@@ -53,7 +53,7 @@ const NO_TIME: u64 = u64::MAX;
 
 /// A compact form of an entry. Names are indices into the tables of the [`HistoryAssembler`].
 #[derive(Clone, Copy)]
-struct Step {
+struct CompactEntry {
     index: u64,
     time_ns: u64,
     /// The client's process number, or the interned name if `is_named`.
@@ -62,78 +62,79 @@ struct Step {
     value: ValueId,
     line: u32,
     column: u32,
-    place: u32,
+    ordinal: u32,
     f: u32,
     key: u32,
     node: u32,
     error: u32,
     /// Index into `non_client_events`, if the entry may be a non-client event.
-    mark: u32,
+    non_client_event: u32,
     kind: EventType,
     is_named: bool,
 }
 
 /// Collects the entries of a file and turns them into a history.
-pub(super) struct Assembly {
-    mismatch_is_certain: bool,
-    steps: Vec<Step>,
+pub(super) struct HistoryAssembler {
+    failed_cas_is_mismatch: bool,
+    entries: Vec<CompactEntry>,
     values: ValueTable,
     /// Interned names of functions, keys, nodes and actors.
-    names: Names,
+    names: NameTable,
     /// Interned errors, as JSON text.
-    errors: Names,
-    marks: Vec<Event>,
+    errors: NameTable,
+    non_client_events: Vec<HistoryEvent>,
     /// Named processes that have invoked an operation.
     clients: FxHashSet<usize>,
-    feeds: Feeds,
+    feeds: ChangeFeeds,
     /// Extra fields of client entries, as (entry ordinal, name, JSON text).
     extra: Vec<(u32, String, String)>,
 }
 
-impl Assembly {
-    pub(super) fn of(format: Format) -> Assembly {
-        Assembly {
-            mismatch_is_certain: format == Format::JepsenLog,
-            steps: Vec::new(),
+impl HistoryAssembler {
+    pub(super) fn new(format: HistoryFormat) -> HistoryAssembler {
+        HistoryAssembler {
+            failed_cas_is_mismatch: format == HistoryFormat::JepsenLog,
+            entries: Vec::new(),
             values: ValueTable::default(),
-            names: Names::default(),
-            errors: Names::default(),
-            marks: Vec::new(),
+            names: NameTable::default(),
+            errors: NameTable::default(),
+            non_client_events: Vec::new(),
             clients: FxHashSet::default(),
-            feeds: Feeds::default(),
+            feeds: ChangeFeeds::default(),
             extra: Vec::new(),
         }
     }
 
     /// Returns the number of entries added so far.
     pub(super) fn len(&self) -> usize {
-        self.steps.len()
+        self.entries.len()
     }
 
     /// Adds the next entry of the file.
     ///
     /// # Errors
     /// If its value is nested too deeply, or there are too many entries.
-    pub(super) fn take(&mut self, entry: Entry) -> Result<(), ReadError> {
-        let at_entry = |kind| at((entry.line, entry.column, entry.place), kind);
+    pub(super) fn push_entry(&mut self, entry: JepsenEntry) -> Result<(), HistoryReadError> {
+        let at_entry = |kind| error_at((entry.line, entry.column, entry.ordinal), kind);
         let too_many = || {
             let (what, limit) = ("entries", u64::from(NONE));
             at_entry(ReadErrorKind::TooMany { what, limit })
         };
-        let small = |number: u64| u32::try_from(number).map_err(|_| too_many());
-        let says_nothing = says_nothing(entry.kind, &entry.f);
-        let is_absent = |(name, value): &(String, Form)| reports_absence(name, &json_of(value));
+        let to_u32 = |number: u64| u32::try_from(number).map_err(|_| too_many());
+        let has_no_result = is_without_result(entry.kind, &entry.f);
+        let is_absent =
+            |(name, value): &(String, EdnForm)| reports_absence(name, &form_to_json(value));
         let value = match &entry.value {
             // A completion other than `ok` has observed nothing.
-            _ if says_nothing => ValueId::NULL,
+            _ if has_no_result => ValueId::NULL,
             _ if !entry.has_value && entry.extra.iter().any(is_absent) => ValueId::NULL,
             _ if !entry.has_value => ValueId::NONE,
-            value => intern(&mut self.values, value).map_err(at_entry)?,
+            value => intern_form(&mut self.values, value).map_err(at_entry)?,
         };
-        let error = self.error(&entry);
+        let error = self.entry_error(&entry);
         let (process, is_named) = match &entry.process {
-            Process::Client(process) => (*process, false),
-            Process::Named(name) => {
+            EventProcess::Client(process) => (*process, false),
+            EventProcess::Named(name) => {
                 let name = self.names.intern(name);
                 if entry.kind == EventType::Invoke {
                     self.clients.insert(name);
@@ -141,40 +142,42 @@ impl Assembly {
                 (name as u64, true)
             }
         };
-        let mut step = Step {
+        let mut compact = CompactEntry {
             index: entry.index.unwrap_or(NO_TIME),
             time_ns: entry.time_ns.unwrap_or(NO_TIME),
             process,
             value,
-            line: small(entry.line)?,
+            line: to_u32(entry.line)?,
             column: u32::try_from(entry.column).unwrap_or(NONE),
-            place: small(entry.place)?,
+            ordinal: to_u32(entry.ordinal)?,
             f: self.names.intern(&entry.f) as u32,
-            key: self.name(entry.key.as_deref()),
-            node: self.name(entry.node.as_deref()),
+            key: self.intern_name(entry.key.as_deref()),
+            node: self.intern_name(entry.node.as_deref()),
             error: error.map_or(NONE, |error| self.errors.intern(&error) as u32),
-            mark: NONE,
+            non_client_event: NONE,
             kind: entry.kind,
             is_named,
         };
         // A named process that has invoked something is a client, unless it is the nemesis or
         // harness. Only a client's `info` entries may be non-client events.
-        let is_of_client = entry.kind != EventType::Info
+        let is_client_event = entry.kind != EventType::Info
             && self.clients.contains(&(process as usize))
-            && !is_actor(&entry.process);
-        if !is_named || self.clients.contains(&(process as usize)) && !is_actor(&entry.process) {
-            let is_kept = |(name, value): &&(String, Form)| {
-                name != "key" || matches!(value, Form::Vector(_) | Form::List(_))
+            && !is_non_client(&entry.process);
+        if !is_named || self.clients.contains(&(process as usize)) && !is_non_client(&entry.process)
+        {
+            let is_kept = |(name, value): &&(String, EdnForm)| {
+                name != "key" || matches!(value, EdnForm::Vector(_) | EdnForm::List(_))
             };
             let fields = entry.extra.iter().filter(is_kept);
-            self.extra
-                .extend(fields.map(|(name, value)| (step.place, name.clone(), json_of(value))));
+            self.extra.extend(
+                fields.map(|(name, value)| (compact.ordinal, name.clone(), form_to_json(value))),
+            );
         }
-        if is_named && !is_of_client {
-            step.mark = self.marks.len() as u32;
-            self.marks.push(mark(entry));
+        if is_named && !is_client_event {
+            compact.non_client_event = self.non_client_events.len() as u32;
+            self.non_client_events.push(to_non_client_event(entry));
         }
-        self.steps.push(step);
+        self.entries.push(compact);
         Ok(())
     }
 
@@ -183,37 +186,41 @@ impl Assembly {
     ///
     /// # Errors
     /// If there are too many entries.
-    pub(super) fn take_usual(
+    pub(super) fn try_push_fast(
         &mut self,
         bytes: &[u8],
         line: u64,
         column: usize,
-    ) -> Result<Option<usize>, ReadError> {
-        let Some((usual, length)) = Usual::parse(bytes, &mut self.values) else {
+    ) -> Result<Option<usize>, HistoryReadError> {
+        let Some((parsed, length)) = FastEdnOperation::parse(bytes, &mut self.values) else {
             return Ok(None);
         };
-        let place = self.steps.len() as u64;
-        let (Ok(line_number), Ok(place_number)) = (u32::try_from(line), u32::try_from(place))
+        let ordinal = self.entries.len() as u64;
+        let (Ok(line_number), Ok(ordinal_u32)) = (u32::try_from(line), u32::try_from(ordinal))
         else {
             let (what, limit) = ("entries", u64::from(NONE));
-            return Err(at((line, column, place), ReadErrorKind::TooMany { what, limit }));
+            return Err(error_at((line, column, ordinal), ReadErrorKind::TooMany { what, limit }));
         };
-        let says_nothing = says_nothing(usual.kind, usual.f);
-        let key = self.name(usual.key);
-        self.steps.push(Step {
-            index: usual.index.unwrap_or(NO_TIME),
-            time_ns: usual.time_ns.unwrap_or(NO_TIME),
-            process: usual.process,
-            value: if says_nothing { ValueId::NULL } else { usual.value.unwrap_or(ValueId::NONE) },
+        let has_no_result = is_without_result(parsed.kind, parsed.f);
+        let key = self.intern_name(parsed.key);
+        self.entries.push(CompactEntry {
+            index: parsed.index.unwrap_or(NO_TIME),
+            time_ns: parsed.time_ns.unwrap_or(NO_TIME),
+            process: parsed.process,
+            value: if has_no_result {
+                ValueId::NULL
+            } else {
+                parsed.value.unwrap_or(ValueId::NONE)
+            },
             line: line_number,
             column: u32::try_from(column).unwrap_or(NONE),
-            place: place_number,
-            f: self.names.intern(usual.f) as u32,
+            ordinal: ordinal_u32,
+            f: self.names.intern(parsed.f) as u32,
             key,
             node: NONE,
             error: NONE,
-            mark: NONE,
-            kind: usual.kind,
+            non_client_event: NONE,
+            kind: parsed.kind,
             is_named: false,
         });
         Ok(Some(length))
@@ -223,46 +230,48 @@ impl Assembly {
     ///
     /// # Errors
     /// If the line is malformed.
-    pub(super) fn take_feed(&mut self, json: &str, line: u64) -> Result<(), ReadError> {
-        self.feeds.take(json.as_bytes(), line).map(drop).map_err(|error| {
+    pub(super) fn push_feed_line(&mut self, json: &str, line: u64) -> Result<(), HistoryReadError> {
+        self.feeds.try_add_line(json.as_bytes(), line).map(drop).map_err(|error| {
             let kind = ReadErrorKind::Operation(error.to_string());
-            ReadError { line, column: None, operation: None, kind }
+            HistoryReadError { line, column: None, operation: None, kind }
         })
     }
 
     /// Builds the table of extra fields by line. Entries that share a line are renumbered, so that
     /// one operation's fields are never attributed to another.
-    fn extra_fields(&mut self) -> ExtraFields {
+    fn take_extra_fields(&mut self) -> ExtraFields {
         let mut fields = ExtraFields::default();
         if self.extra.is_empty() {
             return fields;
         }
         let mut last = 0_u32;
-        for step in &mut self.steps {
-            last = step.line.max(last.saturating_add(1));
-            step.line = last;
+        for compact in &mut self.entries {
+            last = compact.line.max(last.saturating_add(1));
+            compact.line = last;
         }
         for (entry, name, json) in std::mem::take(&mut self.extra) {
-            fields.push(self.steps[entry as usize].line.into(), &name, &json);
+            fields.push(self.entries[entry as usize].line.into(), &name, &json);
         }
         fields
     }
 
-    fn name(&mut self, name: Option<&str>) -> u32 {
+    fn intern_name(&mut self, name: Option<&str>) -> u32 {
         name.map_or(NONE, |name| self.names.intern(name) as u32)
     }
 
     /// Returns the entry's error as JSON. A failed compare-and-set without an error is a mismatch
     /// only in Jepsen logs: clients also fail silently on refused connections, and Knossos treats
     /// no failure as an observation.
-    fn error(&self, entry: &Entry) -> Option<String> {
-        let told = entry.error.as_ref().map(error_json).filter(|error| error != "null");
+    fn entry_error(&self, entry: &JepsenEntry) -> Option<String> {
+        let stated = entry.error.as_ref().map(error_json).filter(|error| error != "null");
         let is_cas =
             entry.kind == EventType::Fail && &*entry.f == "cas" && entry.value.as_pair().is_some();
-        match told {
-            _ if is_cas && self.mismatch_is_certain => Some(format!("{{\"kind\":\"{MISMATCH}\"}}")),
-            None if is_cas => Some(format!("{{\"kind\":\"{UNSAID}\"}}")),
-            told => told,
+        match stated {
+            _ if is_cas && self.failed_cas_is_mismatch => {
+                Some(format!("{{\"kind\":\"{MISMATCH}\"}}"))
+            }
+            None if is_cas => Some(format!("{{\"kind\":\"{UNSPECIFIED_ERROR}\"}}")),
+            stated => stated,
         }
     }
 
@@ -271,145 +280,153 @@ impl Assembly {
     /// # Errors
     /// If only some entries have an index, an index is duplicated, or the entries contradict each
     /// other. The error gives the line, column and operation.
-    pub(super) fn finish(mut self, lines: u64) -> Result<History, ReadError> {
-        let extra_fields = self.extra_fields();
-        put_in_order(&mut self.steps)?;
+    pub(super) fn finish(mut self, lines: u64) -> Result<History, HistoryReadError> {
+        let extra_fields = self.take_extra_fields();
+        sort_by_index(&mut self.entries)?;
         let (values, feeds) = (std::mem::take(&mut self.values), std::mem::take(&mut self.feeds));
         let mut history = History { lines, values, feeds, ..History::default() };
         history.set_extra_fields(extra_fields);
-        let mut pairing = Pairing::of_raw_values();
-        let mut clock = Clock::of(&self.steps);
-        for step in std::mem::take(&mut self.steps) {
-            let time_ns = clock.next(&step);
-            let at_step =
-                |kind| at((step.line.into(), step.column as usize, step.place.into()), kind);
-            let process = if step.is_named {
-                pairing.process_of(self.named(step.process as u32).unwrap_or_default(), step.kind)
+        let mut pairing = EventPairer::for_raw_values();
+        let mut clock = TimeAssigner::new(&self.entries);
+        for entry in std::mem::take(&mut self.entries) {
+            let time_ns = clock.next_time(&entry);
+            let at_entry = |kind| {
+                error_at((entry.line.into(), entry.column as usize, entry.ordinal.into()), kind)
+            };
+            let process = if entry.is_named {
+                pairing.resolve_named_process(
+                    self.resolve_name(entry.process as u32).unwrap_or_default(),
+                    entry.kind,
+                )
             } else {
-                Some(step.process).filter(|&process| {
-                    step.kind != EventType::Info || !pairing.has_nothing_open(process)
+                Some(entry.process).filter(|&process| {
+                    entry.kind != EventType::Info || !pairing.has_no_pending(process)
                 })
             };
-            let text = |name: u32| self.named(name).map(|name| Text(Cow::Borrowed(name)));
-            let line = Line {
+            let text =
+                |name: u32| self.resolve_name(name).map(|name| NameText(Cow::Borrowed(name)));
+            let line = BorrowedEvent {
                 time: time_ns,
-                kind: step.kind,
-                process: Actor::Client(process.unwrap_or_default()),
-                f: text(step.f).unwrap_or(Text("nil".into())),
-                key: text(step.key),
-                value: (step.value != ValueId::NONE).then_some(Json::Known(step.value)),
-                node: text(step.node),
-                error: self.errors.get(step.error as usize),
+                kind: entry.kind,
+                process: ProcessRef::Client(process.unwrap_or_default()),
+                f: text(entry.f).unwrap_or(NameText("nil".into())),
+                key: text(entry.key),
+                value: (entry.value != ValueId::NONE).then_some(EventValue::Known(entry.value)),
+                node: text(entry.node),
+                error: self.errors.get(entry.error as usize),
             };
             match process {
-                Some(process) => {
-                    pairing.take(&mut history, process, &line, step.line.into()).map_err(at_step)?
-                }
+                Some(process) => pairing
+                    .add_event(&mut history, process, &line, entry.line.into())
+                    .map_err(at_entry)?,
                 None => {
-                    let kept = self.marks.get(step.mark as usize).cloned();
-                    let event =
-                        Event { time: time_ns, ..kept.unwrap_or_else(|| line.mark(step.process)) };
-                    history.marks.push(Mark { line: step.line.into(), event });
+                    let kept = self.non_client_events.get(entry.non_client_event as usize).cloned();
+                    let event = HistoryEvent {
+                        time: time_ns,
+                        ..kept.unwrap_or_else(|| line.to_mark(entry.process))
+                    };
+                    history.marks.push(NonClientEvent { line: entry.line.into(), event });
                 }
             }
         }
-        history.moments = clock.moments(&history);
+        history.moments = clock.into_time_mapping(&history);
         Ok(pairing.finish(history))
     }
 
-    fn named(&self, name: u32) -> Option<&str> {
-        self.names.get(name as usize)
+    fn resolve_name(&self, id: u32) -> Option<&str> {
+        self.names.get(id as usize)
     }
 }
 
-fn at((line, column, place): (u64, usize, u64), kind: ReadErrorKind) -> ReadError {
-    ReadError { line, column: Some(column), operation: Some(place), kind }
+fn error_at((line, column, ordinal): (u64, usize, u64), kind: ReadErrorKind) -> HistoryReadError {
+    HistoryReadError { line, column: Some(column), operation: Some(ordinal), kind }
 }
 
-fn says_nothing(kind: EventType, f: &str) -> bool {
+fn is_without_result(kind: EventType, f: &str) -> bool {
     kind == EventType::Info || kind == EventType::Fail && !may_poll(f)
 }
 
-fn put_in_order(steps: &mut [Step]) -> Result<(), ReadError> {
-    let error =
-        |step: &Step, kind| at((step.line.into(), step.column as usize, step.place.into()), kind);
-    let Some(first) = steps.first() else { return Ok(()) };
+fn sort_by_index(entries: &mut [CompactEntry]) -> Result<(), HistoryReadError> {
+    let error = |entry: &CompactEntry, kind| {
+        error_at((entry.line.into(), entry.column as usize, entry.ordinal.into()), kind)
+    };
+    let Some(first) = entries.first() else { return Ok(()) };
     let indexed = first.index != NO_TIME;
-    if let Some(step) = steps.iter().find(|step| (step.index != NO_TIME) != indexed) {
-        return Err(error(step, ReadErrorKind::PartialIndices));
+    if let Some(entry) = entries.iter().find(|entry| (entry.index != NO_TIME) != indexed) {
+        return Err(error(entry, ReadErrorKind::PartialIndices));
     }
-    if !indexed || steps.is_sorted_by(|one, other| one.index < other.index) {
+    if !indexed || entries.is_sorted_by(|one, other| one.index < other.index) {
         return Ok(());
     }
-    steps.light_sort_by_key(|step| step.index);
-    match steps.windows(2).find(|two| two[0].index == two[1].index) {
-        Some(two) => Err(error(&two[1], ReadErrorKind::DuplicateIndex { index: two[1].index })),
+    entries.light_sort_by_key(|entry| entry.index);
+    match entries.windows(2).find(|pair| pair[0].index == pair[1].index) {
+        Some(pair) => Err(error(&pair[1], ReadErrorKind::DuplicateIndex { index: pair[1].index })),
         None => Ok(()),
     }
 }
 
 /// Assigns strictly increasing times to the entries.
-struct Clock {
+struct TimeAssigner {
     /// Whether no entry has a time, so that all times are synthesised.
-    counts: bool,
+    is_untimed: bool,
     last_ns: Option<u64>,
     /// The latest timestamp in the file so far.
     latest_ns: u64,
-    moved: Vec<(u64, u64)>,
-    backwards: bool,
+    adjusted: Vec<(u64, u64)>,
+    went_backwards: bool,
 }
 
-impl Clock {
-    fn of(steps: &[Step]) -> Clock {
-        Clock {
-            counts: steps.iter().all(|step| step.time_ns == NO_TIME),
+impl TimeAssigner {
+    fn new(entries: &[CompactEntry]) -> TimeAssigner {
+        TimeAssigner {
+            is_untimed: entries.iter().all(|entry| entry.time_ns == NO_TIME),
             last_ns: None,
             latest_ns: 0,
-            moved: Vec::new(),
-            backwards: false,
+            adjusted: Vec::new(),
+            went_backwards: false,
         }
     }
 
-    fn next(&mut self, step: &Step) -> u64 {
-        // Without any times, entries are `STEP_NS` apart. A single missing time is one nanosecond
+    fn next_time(&mut self, entry: &CompactEntry) -> u64 {
+        // Without any times, entries are `SYNTHETIC_STEP_NS` apart. A single missing time is one nanosecond
         // after the previous entry.
-        let step_ns = if self.counts { STEP_NS } else { 1 };
+        let step_ns = if self.is_untimed { SYNTHETIC_STEP_NS } else { 1 };
         let earliest_ns = self.last_ns.map_or(0, |last_ns| last_ns.saturating_add(step_ns));
-        let told_ns = Some(step.time_ns).filter(|&time_ns| time_ns != NO_TIME);
-        let time_ns = told_ns.unwrap_or(0).max(earliest_ns);
-        if let Some(told_ns) = told_ns {
-            if told_ns != time_ns {
-                self.moved.push((time_ns, told_ns));
+        let file_ns = Some(entry.time_ns).filter(|&time_ns| time_ns != NO_TIME);
+        let time_ns = file_ns.unwrap_or(0).max(earliest_ns);
+        if let Some(file_ns) = file_ns {
+            if file_ns != time_ns {
+                self.adjusted.push((time_ns, file_ns));
             }
-            self.backwards |= told_ns < self.latest_ns;
-            self.latest_ns = self.latest_ns.max(told_ns);
+            self.went_backwards |= file_ns < self.latest_ns;
+            self.latest_ns = self.latest_ns.max(file_ns);
         }
         self.last_ns = Some(time_ns);
         time_ns
     }
 
-    fn moments(self, history: &History) -> Moments {
-        let moments = match self.moved {
-            _ if self.counts => Moments::Counted,
-            moved if moved.is_empty() => Moments::Recorded,
-            moved => Moments::Moved(moved),
+    fn into_time_mapping(self, history: &History) -> TimeMapping {
+        let moments = match self.adjusted {
+            _ if self.is_untimed => TimeMapping::Counted,
+            moved if moved.is_empty() => TimeMapping::Recorded,
+            moved => TimeMapping::Moved(moved),
         };
-        if self.backwards {
-            return Moments::by_lines(history, |time_ns| moments.recorded_ns(time_ns));
+        if self.went_backwards {
+            return TimeMapping::from_line_order(history, |time_ns| moments.recorded_ns(time_ns));
         }
         moments
     }
 }
 
-fn is_actor(process: &Process) -> bool {
-    matches!(process, Process::Named(name) if ACTORS.contains(&name.as_str()))
+fn is_non_client(process: &EventProcess) -> bool {
+    matches!(process, EventProcess::Named(name) if NON_CLIENT_PROCESSES.contains(&name.as_str()))
 }
 
 /// Interns an EDN form and returns its value ID.
-fn intern(values: &mut ValueTable, form: &Form) -> Result<ValueId, ReadErrorKind> {
-    let simple = |form: &Form| match form {
-        Form::Nil => Some(ValueId::NULL),
-        Form::Integer(integer) => ValueId::of_integer(*integer),
+fn intern_form(values: &mut ValueTable, form: &EdnForm) -> Result<ValueId, ReadErrorKind> {
+    let simple = |form: &EdnForm| match form {
+        EdnForm::Nil => Some(ValueId::NULL),
+        EdnForm::Integer(integer) => ValueId::from_integer(*integer),
         _ => None,
     };
     if let Some(value) = simple(form) {
@@ -418,33 +435,34 @@ fn intern(values: &mut ValueTable, form: &Form) -> Result<ValueId, ReadErrorKind
     if let Some((Some(first), Some(second))) =
         form.as_pair().map(|(first, second)| (simple(first), simple(second)))
     {
-        return Ok(values.pair_of(first, second));
+        return Ok(values.intern_pair(first, second));
     }
     let too_deep = |_| ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX };
-    values.intern(&json_of(form)).map_err(too_deep)
+    values.intern(&form_to_json(form)).map_err(too_deep)
 }
 
 /// Converts an EDN error to JSON. Squall exports a failed compare-and-set as `[:mismatch 5]`; for
 /// any other error, the first name is its kind.
-pub(super) fn error_json(error: &Form) -> String {
-    let kind = |form: &Form| form.as_name().map(|name| serde_json::Value::from(name).to_string());
+pub(super) fn error_json(error: &EdnForm) -> String {
+    let kind =
+        |form: &EdnForm| form.as_name().map(|name| serde_json::Value::from(name).to_string());
     if let Some((first, seen)) = error.as_pair()
         && first.as_name() == Some(MISMATCH)
     {
-        return format!("{{\"kind\":\"{MISMATCH}\",\"seen\":{}}}", json_of(seen));
+        return format!("{{\"kind\":\"{MISMATCH}\",\"seen\":{}}}", form_to_json(seen));
     }
     let first = match error {
-        Form::Vector(items) | Form::List(items) => items.first().and_then(kind),
+        EdnForm::Vector(items) | EdnForm::List(items) => items.first().and_then(kind),
         other => kind(other),
     };
     first.unwrap_or_else(|| "null".to_owned())
 }
 
 /// Converts an entry to a non-client event with all its fields. The time is set after sorting.
-pub(super) fn mark(entry: Entry) -> Event {
-    let value = |form: &Form| serde_json::from_str(&json_of(form)).unwrap_or_default();
-    Event {
-        index: entry.index.unwrap_or(entry.place),
+pub(super) fn to_non_client_event(entry: JepsenEntry) -> HistoryEvent {
+    let value = |form: &EdnForm| serde_json::from_str(&form_to_json(form)).unwrap_or_default();
+    HistoryEvent {
+        index: entry.index.unwrap_or(entry.ordinal),
         time: 0,
         kind: entry.kind,
         process: entry.process,

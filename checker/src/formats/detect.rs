@@ -1,26 +1,26 @@
 //! Detects the format of a history file from its first bytes.
 
-use super::Format;
+use super::HistoryFormat;
 use super::jepsen_log;
-use super::text::has_prefix;
+use super::text::has_log_prefix;
 use crate::history::binary::MAGIC;
-use crate::history::feeds::is_feed;
+use crate::history::feeds::is_feed_line;
 
 /// Detects the format of a file that starts with `head`. Unrecognised input counts as Squall's own
 /// format, whose reader then reports the error.
-pub fn detect(head: &[u8]) -> Format {
-    match Notation::of(head) {
-        Notation::Binary => Format::Binary,
-        Notation::Json => json(head),
-        Notation::Edn => edn(head),
-        Notation::JepsenLog => Format::JepsenLog,
-        Notation::Unknown => Format::Squall,
+pub fn detect(head: &[u8]) -> HistoryFormat {
+    match FileSyntax::detect(head) {
+        FileSyntax::Binary => HistoryFormat::Binary,
+        FileSyntax::Json => detect_json_format(head),
+        FileSyntax::Edn => detect_edn_format(head),
+        FileSyntax::JepsenLog => HistoryFormat::JepsenLog,
+        FileSyntax::Unknown => HistoryFormat::Squall,
     }
 }
 
 /// The surface syntax of a file, regardless of its field names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Notation {
+pub(super) enum FileSyntax {
     Binary,
     Json,
     Edn,
@@ -28,49 +28,51 @@ pub(super) enum Notation {
     Unknown,
 }
 
-impl Notation {
+impl FileSyntax {
     /// Detects the syntax of a file that starts with `head`.
-    pub(super) fn of(head: &[u8]) -> Notation {
+    pub(super) fn detect(head: &[u8]) -> FileSyntax {
         if head.starts_with(&MAGIC) {
-            return Notation::Binary;
+            return FileSyntax::Binary;
         }
         let text = skip_comments(head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head));
         let first = |text: &[u8]| text.iter().copied().find(|byte| !byte.is_ascii_whitespace());
         match text.first() {
             Some(b'{') if first(&text[1..]) == Some(b'"') => match jepsen_log::is_json_log(text) {
-                true => Notation::JepsenLog,
-                false => Notation::Json,
+                true => FileSyntax::JepsenLog,
+                false => FileSyntax::Json,
             },
-            Some(b'{' | b'(' | b'#' | b'^') => Notation::Edn,
+            Some(b'{' | b'(' | b'#' | b'^') => FileSyntax::Edn,
             // Test for a log before `[`, since log lines may start with a bracketed timestamp.
-            _ if jepsen_log::is_log(text) => Notation::JepsenLog,
+            _ if jepsen_log::is_jepsen_log(text) => FileSyntax::JepsenLog,
             Some(b'[') => {
                 let inner = skip_comments(&text[1..]);
                 match inner.first() {
-                    Some(b'{') if first(&inner[1..]) == Some(b'"') => Notation::Json,
-                    Some(b'{' | b'(' | b'#' | b'^' | b'[' | b']') | None => Notation::Edn,
-                    _ if has_prefix(text) => Notation::Json,
-                    _ => Notation::Edn,
+                    Some(b'{') if first(&inner[1..]) == Some(b'"') => FileSyntax::Json,
+                    Some(b'{' | b'(' | b'#' | b'^' | b'[' | b']') | None => FileSyntax::Edn,
+                    _ if has_log_prefix(text) => FileSyntax::Json,
+                    _ => FileSyntax::Edn,
                 }
             }
-            _ if has_prefix(text) => Notation::Json,
-            _ => Notation::Unknown,
+            _ if has_log_prefix(text) => FileSyntax::Json,
+            _ => FileSyntax::Unknown,
         }
     }
 
     /// Returns the syntax that `format` is written in.
-    pub(super) fn of_format(format: Format) -> Notation {
+    pub(super) fn from_format(format: HistoryFormat) -> FileSyntax {
         match format {
-            Format::Binary => Notation::Binary,
-            Format::Squall | Format::OperationLines | Format::Etcd => Notation::Json,
-            Format::Edn | Format::PorcupineKv => Notation::Edn,
-            Format::JepsenLog => Notation::JepsenLog,
+            HistoryFormat::Binary => FileSyntax::Binary,
+            HistoryFormat::Squall | HistoryFormat::OperationLines | HistoryFormat::Etcd => {
+                FileSyntax::Json
+            }
+            HistoryFormat::Edn | HistoryFormat::PorcupineKv => FileSyntax::Edn,
+            HistoryFormat::JepsenLog => FileSyntax::JepsenLog,
         }
     }
 }
 
 /// Returns whether the first line is a Squall header, so that the file needs no preprocessing.
-pub(super) fn has_header(head: &[u8]) -> bool {
+pub(super) fn has_squall_header(head: &[u8]) -> bool {
     let line = head.split(|&byte| byte == b'\n').next().unwrap_or_default();
     line.starts_with(b"{")
         && contains(line, b"\"squall_history\"")
@@ -98,30 +100,30 @@ fn skip_comments(mut text: &[u8]) -> &[u8] {
     }
 }
 
-fn json(head: &[u8]) -> Format {
-    let begin = contains(head, b"{").then(|| head.iter().position(|&byte| byte == b'{')).flatten();
-    let text = &head[begin.unwrap_or_default()..];
+fn detect_json_format(head: &[u8]) -> HistoryFormat {
+    let start = contains(head, b"{").then(|| head.iter().position(|&byte| byte == b'{')).flatten();
+    let text = &head[start.unwrap_or_default()..];
     let mut lines = text.split(|&byte| byte == b'\n');
-    let line = lines.find(|line| !is_feed(line) && !line.is_empty()).unwrap_or_default();
+    let line = lines.find(|line| !is_feed_line(line) && !line.is_empty()).unwrap_or_default();
     if contains(line, b"\"proc\"") && contains(line, b"\"inv\"") {
-        Format::OperationLines
+        HistoryFormat::OperationLines
     } else if contains(text, b"\"ClientId\"") && contains(text, b"\"Input\"") {
-        Format::Etcd
+        HistoryFormat::Etcd
     } else {
-        Format::Squall
+        HistoryFormat::Squall
     }
 }
 
 /// Tells Porcupine's key-value files, which have a `:key` in each operation, from other EDN.
-fn edn(text: &[u8]) -> Format {
+fn detect_edn_format(text: &[u8]) -> HistoryFormat {
     let text = skip_comments(text);
     let end = text.iter().position(|&byte| byte == b'}').unwrap_or(text.len());
     let first = &text[..end];
     let keyed = contains(first, b":key ")
         && [&b":f :get"[..], b":f :put", b":f :append"].iter().any(|f| contains(first, f));
-    if keyed { Format::PorcupineKv } else { Format::Edn }
+    if keyed { HistoryFormat::PorcupineKv } else { HistoryFormat::Edn }
 }
 
-fn contains(text: &[u8], piece: &[u8]) -> bool {
-    memchr::memmem::find(text, piece).is_some()
+fn contains(text: &[u8], needle: &[u8]) -> bool {
+    memchr::memmem::find(text, needle).is_some()
 }

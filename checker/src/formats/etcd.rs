@@ -12,21 +12,21 @@
 //! Reads of an old revision and failed reads do not constrain the current state, so they are
 //! counted and omitted.
 
-mod moves;
 mod record;
+mod translate;
 mod watch;
 
 use std::io::BufRead;
 
-use self::moves::{Counts, Facts};
-use self::record::Record;
-use self::watch::Watch;
-use super::operation_lines::Rows;
-use super::text::Findings;
-use crate::escape::visible;
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::feeds::Feeds;
-use crate::history::{CutLine, History};
+use self::record::EtcdRecord;
+use self::translate::{EtcdTranslator, OmissionCounts};
+use self::watch::EtcdWatch;
+use super::operation_lines::OperationLineReader;
+use super::text::ReadDiagnostics;
+use crate::escape::printable;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::feeds::ChangeFeeds;
+use crate::history::{History, TruncatedLine};
 
 /// Maximum length of an error message in characters, since it may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
@@ -36,20 +36,24 @@ const ERROR_CHARS_MAX: usize = 200;
 /// # Errors
 /// If the source cannot be read, a line is not an operation, or a client has two operations
 /// pending. The error gives the line.
-pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<History, ReadError> {
-    let mut records: Vec<(u64, Record)> = Vec::new();
+pub(super) fn read_etcd(
+    mut source: impl BufRead,
+    findings: &ReadDiagnostics,
+) -> Result<History, HistoryReadError> {
+    let mut records: Vec<(u64, EtcdRecord)> = Vec::new();
     let (mut line, mut number) = (Vec::new(), 0);
-    let (mut feeds, mut watches) = (Feeds::default(), 0);
+    let (mut feeds, mut watches) = (ChangeFeeds::default(), 0);
     loop {
         line.clear();
-        let at_line = |kind| ReadError { line: number + 1, column: None, operation: None, kind };
+        let at_line =
+            |kind| HistoryReadError { line: number + 1, column: None, operation: None, kind };
         if source.read_until(b'\n', &mut line).map_err(|error| at_line(error.into()))? == 0 {
             break;
         }
         let text = line.trim_ascii();
         // Only watches have a `Responses` field.
         if memchr::memmem::find(text, b"\"Responses\"").is_some()
-            && let Ok(watch) = serde_json::from_slice::<Watch>(text)
+            && let Ok(watch) = serde_json::from_slice::<EtcdWatch>(text)
         {
             watches += 1;
             number += 1;
@@ -60,7 +64,7 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Hist
             _ if text.is_empty() => {}
             Ok(record) => records.push((number + 1, record)),
             Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
-                findings.cut(CutLine { line: number + 1, bytes: text.len() })
+                findings.set_truncated_line(TruncatedLine { line: number + 1, bytes: text.len() })
             }
             Err(error) => {
                 let message = error.to_string();
@@ -69,23 +73,23 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Hist
                 let reason = format!(
                     "{}; Squall supports this Porcupine format only in the variant that etcd's \
                      robustness tests write",
-                    visible(reason, ERROR_CHARS_MAX)
+                    printable(reason, ERROR_CHARS_MAX)
                 );
                 return Err(at_line(ReadErrorKind::Row(reason)));
             }
         }
         number += 1;
     }
-    let mut facts = Facts::of(&records);
-    let mut rows = Rows::default();
-    let mut counts = Counts::default();
+    let mut translator = EtcdTranslator::from_records(&records);
+    let mut rows = OperationLineReader::default();
+    let mut omissions = OmissionCounts::default();
     for (line, record) in &records {
-        for row in facts.rows(record, &mut counts) {
-            rows.take_at(*line, row.to_string().as_bytes())?;
+        for row in translator.translate_request(record, &mut omissions) {
+            rows.add_line_at(*line, row.to_string().as_bytes())?;
         }
     }
-    for note in counts.notes() {
-        findings.note(note);
+    for note in omissions.notes() {
+        findings.add_note(note);
     }
     let mut history = rows.finish()?;
     history.lines = number;

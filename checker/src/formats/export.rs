@@ -20,14 +20,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use super::EdnValue;
-use super::edn::Form;
-use super::edn::json::{form_of, is_keyword};
-use super::keys::key_of;
-use crate::history::event::{Event, EventType, Process};
-use crate::history::mark::Stage;
-use crate::history::operation::{Function, MISMATCH, Operation, Outcome};
+use super::edn::EdnForm;
+use super::edn::json::{is_keyword, json_to_form};
+use super::keys::name_to_key;
+use crate::history::event::{EventProcess, EventType, HistoryEvent};
+use crate::history::mark::InjectionStage;
+use crate::history::operation::{MISMATCH, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::history::{History, Mark};
+use crate::history::{History, NonClientEvent};
 
 /// Options for exporting a history as EDN.
 #[derive(Debug, Clone, Default)]
@@ -45,184 +45,200 @@ pub fn write_edn(
     options: &ExportOptions,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let absent = options.absent.as_ref().map_or(Form::Nil, |absent| absent.0.clone());
-    let mut writer = Writer { history, absent, index: 0, last_ns: 0, out };
+    let absent = options.absent.as_ref().map_or(EdnForm::Nil, |absent| absent.0.clone());
+    let mut writer = EdnWriter { history, absent, index: 0, last_ns: 0, out };
     // The pending operation of each process in the output so far.
-    let mut open: BTreeMap<u64, usize> = BTreeMap::new();
-    for moment in moments(history) {
-        match moment.what {
-            What::Invocation(place) => {
-                let operation = &history.operations[place];
-                if let Some(before) = open.insert(operation.process, place) {
-                    writer.completion(&history.operations[before])?;
+    let mut pending: BTreeMap<u64, usize> = BTreeMap::new();
+    for event in sorted_events(history) {
+        match event.source {
+            ExportSource::Invocation(index) => {
+                let operation = &history.operations[index];
+                if let Some(previous) = pending.insert(operation.process, index) {
+                    writer.write_completion(&history.operations[previous])?;
                 }
-                writer.operation(operation, operation.invoked_ns, EventType::Invoke)?;
+                writer.write_operation(operation, operation.invoked_ns, EventType::Invoke)?;
             }
-            What::Completion(place) => {
-                let operation = &history.operations[place];
+            ExportSource::Completion(index) => {
+                let operation = &history.operations[index];
                 // If it is not pending, the completion was written before its process's next
                 // invocation.
-                if open.get(&operation.process) == Some(&place) {
-                    open.remove(&operation.process);
-                    writer.completion(operation)?;
+                if pending.get(&operation.process) == Some(&index) {
+                    pending.remove(&operation.process);
+                    writer.write_completion(operation)?;
                 }
             }
-            What::Mark(place) => writer.mark(&history.marks[place])?,
+            ExportSource::NonClient(index) => {
+                writer.write_non_client_event(&history.marks[index])?
+            }
         }
     }
     let ended =
         |operation: &&Operation| operation.outcome == Outcome::Unknown && !operation.is_open();
     for operation in history.operations.iter().filter(ended) {
         let last_ns = writer.last_ns;
-        writer.operation(operation, last_ns, EventType::Info)?;
+        writer.write_operation(operation, last_ns, EventType::Info)?;
     }
     Ok(())
 }
 
 /// An event to export, ordered by time. It becomes one line, or two for a nemesis action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Moment {
+struct ExportEvent {
     time_ns: u64,
-    what: What,
+    source: ExportSource,
 }
 
 /// An index into the history's operations or non-client events. The variant order breaks time ties.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum What {
+enum ExportSource {
     Invocation(usize),
-    Mark(usize),
+    NonClient(usize),
     Completion(usize),
 }
 
-fn moments(history: &History) -> Vec<Moment> {
-    let mut moments = Vec::with_capacity(2 * history.operations.len() + history.marks.len());
-    for (place, operation) in history.operations.iter().enumerate() {
-        moments.push(Moment { time_ns: operation.invoked_ns, what: What::Invocation(place) });
+fn sorted_events(history: &History) -> Vec<ExportEvent> {
+    let mut events = Vec::with_capacity(2 * history.operations.len() + history.marks.len());
+    for (index, operation) in history.operations.iter().enumerate() {
+        events.push(ExportEvent {
+            time_ns: operation.invoked_ns,
+            source: ExportSource::Invocation(index),
+        });
         if let Some(time_ns) = operation.returned_ns() {
-            moments.push(Moment { time_ns, what: What::Completion(place) });
+            events.push(ExportEvent { time_ns, source: ExportSource::Completion(index) });
         }
     }
-    for (place, mark) in history.marks.iter().enumerate() {
-        moments.push(Moment { time_ns: mark.event.time, what: What::Mark(place) });
+    for (index, mark) in history.marks.iter().enumerate() {
+        events
+            .push(ExportEvent { time_ns: mark.event.time, source: ExportSource::NonClient(index) });
     }
-    moments.sort_unstable();
-    moments
+    events.sort_unstable();
+    events
 }
 
-struct Writer<'a, W> {
+struct EdnWriter<'a, W> {
     history: &'a History,
-    absent: Form,
+    absent: EdnForm,
     index: u64,
     last_ns: u64,
     out: &'a mut W,
 }
 
-impl<W: Write> Writer<'_, W> {
-    fn completion(&mut self, operation: &Operation) -> io::Result<()> {
+impl<W: Write> EdnWriter<'_, W> {
+    fn write_completion(&mut self, operation: &Operation) -> io::Result<()> {
         let kind = match operation.outcome {
             Outcome::Ok => EventType::Ok,
             Outcome::Fail => EventType::Fail,
             Outcome::Unknown => return Ok(()),
         };
-        self.operation(operation, operation.returned_ns().unwrap_or(self.last_ns), kind)
+        self.write_operation(operation, operation.returned_ns().unwrap_or(self.last_ns), kind)
     }
 
-    fn operation(
+    fn write_operation(
         &mut self,
         operation: &Operation,
         time_ns: u64,
         kind: EventType,
     ) -> io::Result<()> {
-        let told = match (kind, operation.f) {
-            (EventType::Ok, f) if f != Function::Write => {
-                operation.observed().map_or(Form::Nil, |seen| self.value(operation.f, seen))
+        let payload = match (kind, operation.f) {
+            (EventType::Ok, f) if f != OpFunction::Write => {
+                operation.observed().map_or(EdnForm::Nil, |seen| self.value_form(operation.f, seen))
             }
-            (_, Function::Read) => Form::Nil,
-            _ => self.value(operation.f, operation.argument),
+            (_, OpFunction::Read) => EdnForm::Nil,
+            _ => self.value_form(operation.f, operation.argument),
         };
         let value = match self.history.key(operation) {
-            Some(key) => Form::Vector(vec![key_of(key), told]),
-            None => told,
+            Some(key) => EdnForm::Vector(vec![name_to_key(key), payload]),
+            None => payload,
         };
-        let mut rest = String::new();
+        let mut extra_fields = String::new();
         if let Some(node) = self.history.node(operation) {
-            rest += &format!(", :node {}", Form::Text(node.to_owned()));
+            extra_fields += &format!(", :node {}", EdnForm::Text(node.to_owned()));
         }
         if matches!(kind, EventType::Fail | EventType::Info) {
-            rest += &self.error(operation);
+            extra_fields += &self.format_error_field(operation);
         }
-        let f = name(self.history.function(operation));
-        self.line(time_ns, kind, &Form::Integer(operation.process.cast_signed()), &f, &value, &rest)
+        let f = keyword_or_string(self.history.function(operation));
+        self.write_line(
+            time_ns,
+            kind,
+            &EdnForm::Integer(operation.process.cast_signed()),
+            &f,
+            &value,
+            &extra_fields,
+        )
     }
 
-    fn error(&self, operation: &Operation) -> String {
+    fn format_error_field(&self, operation: &Operation) -> String {
         let kind = self.history.error_kind(operation);
-        let is_failed_cas = operation.f == Function::Cas && operation.outcome == Outcome::Fail;
+        let is_failed_cas = operation.f == OpFunction::Cas && operation.outcome == Outcome::Fail;
         match (kind, operation.observed()) {
             (Some(MISMATCH), Some(seen)) => {
-                format!(", :error [:{MISMATCH} {}]", self.value(Function::Read, seen))
+                format!(", :error [:{MISMATCH} {}]", self.value_form(OpFunction::Read, seen))
             }
             (None, Some(seen)) if is_failed_cas => {
-                format!(", :error [:{MISMATCH} {}]", self.value(Function::Read, seen))
+                format!(", :error [:{MISMATCH} {}]", self.value_form(OpFunction::Read, seen))
             }
-            (Some(kind), _) => format!(", :error {}", name(kind)),
+            (Some(kind), _) => format!(", :error {}", keyword_or_string(kind)),
             // In Squall, a failed `cas` without an error is a mismatch. EDN must state that.
             (None, None) if is_failed_cas => format!(", :error :{MISMATCH}"),
             (None, _) => String::new(),
         }
     }
 
-    fn value(&self, f: Function, value: ValueId) -> Form {
+    fn value_form(&self, f: OpFunction, value: ValueId) -> EdnForm {
         match (f, self.history.values.pair(value)) {
-            (Function::Cas, Some((expected, new))) => {
-                Form::Vector(vec![self.scalar(expected), self.scalar(new)])
+            (OpFunction::Cas, Some((expected, new))) => {
+                EdnForm::Vector(vec![self.register_form(expected), self.register_form(new)])
             }
-            (Function::Read | Function::Write, _) => self.scalar(value),
-            _ => form_of(&self.history.value(value)),
+            (OpFunction::Read | OpFunction::Write, _) => self.register_form(value),
+            _ => json_to_form(&self.history.value(value)),
         }
     }
 
     /// Converts a register value to EDN, replacing null with the `absent` value.
-    fn scalar(&self, value: ValueId) -> Form {
+    fn register_form(&self, value: ValueId) -> EdnForm {
         match value.integer() {
-            Some(integer) => Form::Integer(integer),
+            Some(integer) => EdnForm::Integer(integer),
             None if value == ValueId::NULL => self.absent.clone(),
-            None => form_of(&self.history.value(value)),
+            None => json_to_form(&self.history.value(value)),
         }
     }
 
-    fn mark(&mut self, mark: &Mark) -> io::Result<()> {
-        let Event { time, kind, f, value, .. } = &mark.event;
-        let Process::Named(actor) = &mark.event.process else {
+    fn write_non_client_event(&mut self, mark: &NonClientEvent) -> io::Result<()> {
+        let HistoryEvent { time, kind, f, value, .. } = &mark.event;
+        let EventProcess::Named(actor) = &mark.event.process else {
             return Ok(());
         };
         if mark.finding().is_some() {
             return Ok(());
         }
-        let actor = name(actor);
-        let value = form_of(&value.to_string());
+        let actor = keyword_or_string(actor);
+        let value = json_to_form(&value.to_string());
         let Some(stage) = mark.fault_stage() else {
-            return self.line(*time, *kind, &actor, &name(f), &value, "");
+            return self.write_line(*time, *kind, &actor, &keyword_or_string(f), &value, "");
         };
         // Write both lines together, so that overlapping faults are not paired with each other.
         let verb = match stage.stage {
-            Stage::Applied => "start",
-            Stage::Healed => "stop",
-            Stage::Asked | Stage::Probed | Stage::HealAsked | Stage::Skipped => return Ok(()),
+            InjectionStage::Applied => "start",
+            InjectionStage::Healed => "stop",
+            InjectionStage::Asked
+            | InjectionStage::Probed
+            | InjectionStage::HealAsked
+            | InjectionStage::Skipped => return Ok(()),
         };
-        let f = name(&format!("{verb}-{f}"));
-        self.line(*time, EventType::Info, &actor, &f, &Form::Nil, "")?;
-        self.line(*time, EventType::Info, &actor, &f, &value, "")
+        let f = keyword_or_string(&format!("{verb}-{f}"));
+        self.write_line(*time, EventType::Info, &actor, &f, &EdnForm::Nil, "")?;
+        self.write_line(*time, EventType::Info, &actor, &f, &value, "")
     }
 
-    fn line(
+    fn write_line(
         &mut self,
         time_ns: u64,
         kind: EventType,
-        process: &Form,
-        f: &Form,
-        value: &Form,
-        rest: &str,
+        process: &EdnForm,
+        f: &EdnForm,
+        value: &EdnForm,
+        extra_fields: &str,
     ) -> io::Result<()> {
         let kind = match kind {
             EventType::Invoke => "invoke",
@@ -235,12 +251,16 @@ impl<W: Write> Writer<'_, W> {
         self.last_ns = self.last_ns.max(time_ns);
         writeln!(
             self.out,
-            "{{:index {index}, :time {time_ns}, :type :{kind}, :process {process}, :f {f}, :value {value}{rest}}}"
+            "{{:index {index}, :time {time_ns}, :type :{kind}, :process {process}, :f {f}, :value {value}{extra_fields}}}"
         )
     }
 }
 
 /// Returns `name` as a keyword if Clojure can read it as one, and otherwise as a string.
-fn name(name: &str) -> Form {
-    if is_keyword(name) { Form::Keyword(name.to_owned()) } else { Form::Text(name.to_owned()) }
+fn keyword_or_string(name: &str) -> EdnForm {
+    if is_keyword(name) {
+        EdnForm::Keyword(name.to_owned())
+    } else {
+        EdnForm::Text(name.to_owned())
+    }
 }

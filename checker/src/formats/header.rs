@@ -3,13 +3,13 @@
 //! The header is removed before format detection, so it cannot affect how the rest is read. It may
 //! therefore precede JSON, EDN or a table, and may span several lines.
 
-use super::text::Text;
-use crate::history::mark::Header;
+use super::text::PeekedSource;
+use crate::history::mark::HistoryHeader;
 use crate::history::read::FORMAT_VERSION;
 
 /// Removes a user-written header from the start of `text` and returns it. Its newlines stay, to
 /// preserve line numbers. A malformed header is left for the reader to report.
-pub(super) fn take_foreign(text: &mut Text<'_>) -> Option<Header> {
+pub(super) fn take_external_header(text: &mut PeekedSource<'_>) -> Option<HistoryHeader> {
     let head = &text.head;
     let start = memchr::memchr(b'{', head)?;
     let is_preamble = |line: &[u8]| {
@@ -18,7 +18,8 @@ pub(super) fn take_foreign(text: &mut Text<'_>) -> Option<Header> {
     };
     memchr::memmem::find(&head[start..], b"\"squall_history\"")?;
     head[..start].split(|byte| *byte == b'\n').all(is_preamble).then_some(())?;
-    let mut objects = serde_json::Deserializer::from_slice(&head[start..]).into_iter::<Header>();
+    let mut objects =
+        serde_json::Deserializer::from_slice(&head[start..]).into_iter::<HistoryHeader>();
     let header = objects.next()?.ok()?;
     if header.is_recorded() || header.squall_history != FORMAT_VERSION {
         return None;

@@ -2,7 +2,7 @@
 
 /// Whether values are `[key value]` tuples, as in `jepsen.independent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Independent {
+pub enum IndependentKeys {
     /// Values are `[key value]` tuples.
     Yes,
     /// Values are plain values without a key.

@@ -15,22 +15,26 @@ mod line;
 
 use std::io::{BufRead, Read};
 
-use self::line::{Line, entry, has_logger, place};
-use super::Format;
-use super::edn::Form;
-use super::entry::Entry;
-use super::text::Findings;
-use crate::history::CutLine;
-use crate::history::error::{ReadError, ReadErrorKind};
+use self::line::{LogLineStyle, has_logger, locate_operation, parse_entry};
+use super::HistoryFormat;
+use super::edn::EdnForm;
+use super::entry::JepsenEntry;
+use super::text::ReadDiagnostics;
+use crate::history::TruncatedLine;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
 /// Returns whether a file that starts with `head` is a Jepsen log or a `history.txt`.
-pub(super) fn is_log(head: &[u8]) -> bool {
+pub(super) fn is_jepsen_log(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n').filter(|line| !line.trim_ascii().is_empty());
-    let is_row = |line: &[u8]| place(line).is_some_and(|place| place.line == Line::Row);
+    let is_row = |line: &[u8]| {
+        locate_operation(line).is_some_and(|location| location.style == LogLineStyle::Row)
+    };
     lines.clone().next().is_some_and(is_row)
         || has_logger(head)
-            && lines.any(|line| place(line).is_some_and(|place| place.line != Line::Row))
+            && lines.any(|line| {
+                locate_operation(line).is_some_and(|location| location.style != LogLineStyle::Row)
+            })
 }
 
 /// Returns whether a file that starts with `head` is a Jepsen log with one JSON object per line.
@@ -38,29 +42,32 @@ pub(super) fn is_json_log(head: &[u8]) -> bool {
     let mut lines = head.split(|&byte| byte == b'\n');
     has_logger(head)
         && lines.any(|line| {
-            place(line).is_some_and(|place| place.line == Line::Json)
+            locate_operation(line).is_some_and(|location| location.style == LogLineStyle::Json)
                 && memchr::memmem::find(line, b"\"logger_name\"").is_some()
         })
 }
 
 /// The parsed contents of a Jepsen log.
-pub(super) struct Log {
+pub(super) struct JepsenLog {
     /// The operations, in the log's order.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<JepsenEntry>,
     /// Number of lines in the log.
     pub(super) lines: u64,
     /// The format whose rules interpret the values. In Porcupine's logs, a compare-and-set that
     /// fails with its own pair as the value saw a mismatch, as Porcupine's model of these files
     /// assumes. In Jepsen's own logs a failure may have any reason.
-    pub(super) rules: Format,
+    pub(super) rules: HistoryFormat,
 }
 
 /// Parses all operations of a log, in file order.
 ///
 /// # Errors
 /// Fails if the source cannot be read, or if a line starts like an operation but is malformed.
-pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Log, ReadError> {
-    let mut log = Log { entries: Vec::new(), lines: 0, rules: Format::Edn };
+pub(super) fn read(
+    mut source: impl BufRead,
+    findings: &ReadDiagnostics,
+) -> Result<JepsenLog, HistoryReadError> {
+    let mut log = JepsenLog { entries: Vec::new(), lines: 0, rules: HistoryFormat::Edn };
     let mut line = Vec::new();
     // Whether the file is a `history.txt`, and whether a multi-line error may continue on this
     // line.
@@ -68,7 +75,8 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Log,
     loop {
         line.clear();
         let (number, count) = (log.lines + 1, log.entries.len() as u64);
-        let at_line = |kind| ReadError { line: number, column: None, operation: Some(count), kind };
+        let at_line =
+            |kind| HistoryReadError { line: number, column: None, operation: Some(count), kind };
         let bound = LINE_BYTES_MAX as u64 + 1;
         source
             .by_ref()
@@ -84,31 +92,33 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Log,
         log.lines = number;
         let is_last = line.last() != Some(&b'\n');
         let text = line.trim_ascii_end();
-        let Some(place) = place(text)
-            .filter(|place| place.line != Line::Row || has_rows || log.entries.is_empty())
-        else {
+        let Some(location) = locate_operation(text).filter(|location| {
+            location.style != LogLineStyle::Row || has_rows || log.entries.is_empty()
+        }) else {
             if has_rows && !in_error && !text.is_empty() {
                 if !is_last {
                     return Err(at_line(ReadErrorKind::Operation(
                         "expected a process, a type, a function and a value, as in `0 :invoke :read nil`".into(),
                     )));
                 }
-                findings.cut(CutLine { line: number, bytes: text.len() });
+                findings.set_truncated_line(TruncatedLine { line: number, bytes: text.len() });
             }
             continue;
         };
-        has_rows |= place.line == Line::Row;
-        if place.line == Line::OfPorcupine {
-            log.rules = Format::JepsenLog;
+        has_rows |= location.style == LogLineStyle::Row;
+        if location.style == LogLineStyle::Porcupine {
+            log.rules = HistoryFormat::JepsenLog;
         }
-        match entry(&place, text, number, count) {
-            Ok(Some(entry)) if !is_last || is_whole(&entry, &log.entries) => {
+        match parse_entry(&location, text, number, count) {
+            Ok(Some(entry)) if !is_last || is_value_complete(&entry, &log.entries) => {
                 in_error = entry.error.is_some();
                 log.entries.push(entry);
             }
             Ok(None) => {}
             Err(error) if !is_last => return Err(error),
-            Ok(Some(_)) | Err(_) => findings.cut(CutLine { line: number, bytes: text.len() }),
+            Ok(Some(_)) | Err(_) => {
+                findings.set_truncated_line(TruncatedLine { line: number, bytes: text.len() })
+            }
         }
     }
 }
@@ -116,17 +126,21 @@ pub(super) fn read(mut source: impl BufRead, findings: &Findings) -> Result<Log,
 /// Returns whether the value on an unterminated last line is complete. Editors leave such lines,
 /// but so does a full disk, and then `1` may be a truncated `12`. The value counts as complete
 /// unless it is a proper prefix of an earlier value, or of `nil`, `true` or `false`.
-fn is_whole(last: &Entry, before: &[Entry]) -> bool {
+fn is_value_complete(last: &JepsenEntry, before: &[JepsenEntry]) -> bool {
     let value = last.value.to_string();
     if matches!(
         last.value,
-        Form::Vector(_) | Form::List(_) | Form::Set(_) | Form::Map(_) | Form::Text(_)
+        EdnForm::Vector(_)
+            | EdnForm::List(_)
+            | EdnForm::Set(_)
+            | EdnForm::Map(_)
+            | EdnForm::Text(_)
     ) {
         return true;
     }
-    let goes_on = |other: &str| other.len() > value.len() && other.starts_with(&value);
-    let any_goes_on =
-        |text: &str| text.split([' ', ',', '[', ']', '(', ')', '{', '}']).any(goes_on);
-    !["nil", "true", "false"].into_iter().any(goes_on)
-        && !before.iter().any(|entry| any_goes_on(&entry.value.to_string()))
+    let extends = |other: &str| other.len() > value.len() && other.starts_with(&value);
+    let any_extends =
+        |text: &str| text.split([' ', ',', '[', ']', '(', ')', '{', '}']).any(extends);
+    !["nil", "true", "false"].into_iter().any(extends)
+        && !before.iter().any(|entry| any_extends(&entry.value.to_string()))
 }

@@ -14,7 +14,7 @@
 //! [`text`] makes plain lines of whatever a file is packed, encoded or arranged with. [`detect`]
 //! looks at the begin of a file, [`read`] reads it, [`export`] writes EDN that Knossos and Elle
 //! accept. Files whose fields have other names are read by [`records`]. Compare-and-sets arrive as
-//! [`Function::Cas`](crate::history::operation::Function::Cas) with their two values as a
+//! [`OpFunction::Cas`](crate::history::operation::OpFunction::Cas) with their two values as a
 //! [pair](crate::history::values::ValueTable::pair).
 
 mod assemble;
@@ -23,15 +23,15 @@ mod edn;
 mod entry;
 mod etcd;
 pub mod export;
-mod foreign;
+mod guarantees;
 mod header;
 mod independent;
 pub mod interpret;
 mod jepsen_log;
 mod keys;
+mod non_history;
 mod normalize;
 pub(crate) mod operation_lines;
-mod promises;
 mod records;
 mod rename;
 mod route;
@@ -44,30 +44,30 @@ use std::cell::RefCell;
 use std::io::{BufReader, Read};
 
 pub use self::detect::detect;
-use self::detect::{Notation, has_header};
-pub use self::independent::Independent;
-use self::interpret::Given;
-pub use self::interpret::{Interpretation, Interpretations, Order, Spellings};
-pub(crate) use self::normalize::leftovers::listed;
-use self::normalize::{functions, leftovers, nested};
-pub use self::records::FieldNames;
-use self::records::Writing;
-pub(crate) use self::records::is_function;
-use self::route::Route;
-use self::text::{Findings, Open, Text};
-pub use self::transactions::{TransactionFile, transactions};
+use self::detect::{FileSyntax, has_squall_header};
+pub use self::independent::IndependentKeys;
+use self::interpret::InterpretContext;
+pub use self::interpret::{EventOrder, Interpretation, InterpretationSet, ValueEquality};
+pub(crate) use self::normalize::unrecognized::format_name_list;
+use self::normalize::{functions, nested, unrecognized};
+pub use self::records::FieldMapping;
+use self::records::RecordSyntax;
+pub(crate) use self::records::is_known_function;
+use self::route::ReaderChoice;
+use self::text::{FileAmbiguities, PeekedSource, ReadDiagnostics};
+pub use self::transactions::{TransactionFile, read_transactions};
 use crate::history::History;
 use crate::history::binary;
-pub use crate::history::chunks::Chunking;
-use crate::history::error::{ReadError, ReadErrorKind};
+pub use crate::history::chunks::ChunkOptions;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 
 /// Buffer size for formats that are not read in chunks. All of it is touched even for a short file.
-const READ_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// A supported history file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Format {
+pub enum HistoryFormat {
     /// Squall's JSON lines, with two lines per operation.
     Squall,
     /// Squall's binary history (`.sqh`).
@@ -84,97 +84,97 @@ pub enum Format {
     Etcd,
 }
 
-impl Format {
+impl HistoryFormat {
     /// All formats.
-    pub const ALL: [Format; 7] = [
-        Format::Squall,
-        Format::Binary,
-        Format::OperationLines,
-        Format::Edn,
-        Format::PorcupineKv,
-        Format::JepsenLog,
-        Format::Etcd,
+    pub const ALL: [HistoryFormat; 7] = [
+        HistoryFormat::Squall,
+        HistoryFormat::Binary,
+        HistoryFormat::OperationLines,
+        HistoryFormat::Edn,
+        HistoryFormat::PorcupineKv,
+        HistoryFormat::JepsenLog,
+        HistoryFormat::Etcd,
     ];
 
     /// Returns the format's name on the command line, such as `jepsen-log`.
     pub fn name(self) -> &'static str {
         match self {
-            Format::Squall => "squall",
-            Format::Binary => "sqh",
-            Format::OperationLines => "operations",
-            Format::Edn => "edn",
-            Format::PorcupineKv => "porcupine-kv",
-            Format::JepsenLog => "jepsen-log",
-            Format::Etcd => "etcd",
+            HistoryFormat::Squall => "squall",
+            HistoryFormat::Binary => "sqh",
+            HistoryFormat::OperationLines => "operations",
+            HistoryFormat::Edn => "edn",
+            HistoryFormat::PorcupineKv => "porcupine-kv",
+            HistoryFormat::JepsenLog => "jepsen-log",
+            HistoryFormat::Etcd => "etcd",
         }
     }
 
     /// Returns a human-readable description of the format.
     pub fn describe(self) -> &'static str {
         match self {
-            Format::Squall => "Squall's JSON lines",
-            Format::Binary => "Squall's binary history",
-            Format::OperationLines => "one operation per JSON line",
-            Format::Edn => "Jepsen's EDN",
-            Format::PorcupineKv => "Porcupine's key-value operations",
-            Format::JepsenLog => "a Jepsen log",
-            Format::Etcd => "operations of etcd's robustness tests",
+            HistoryFormat::Squall => "Squall's JSON lines",
+            HistoryFormat::Binary => "Squall's binary history",
+            HistoryFormat::OperationLines => "one operation per JSON line",
+            HistoryFormat::Edn => "Jepsen's EDN",
+            HistoryFormat::PorcupineKv => "Porcupine's key-value operations",
+            HistoryFormat::JepsenLog => "a Jepsen log",
+            HistoryFormat::Etcd => "operations of etcd's robustness tests",
         }
     }
 }
 
 /// An EDN value supplied by the user.
 #[derive(Debug, Clone, PartialEq)]
-pub struct EdnValue(edn::Form);
+pub struct EdnValue(edn::EdnForm);
 
 impl EdnValue {
     /// Parses one EDN form, such as `nil`, `0`, `"a"` or `:empty`.
     pub fn parse(text: &str) -> Option<EdnValue> {
-        edn::json::reread(text).map(EdnValue)
+        edn::json::parse_single_form(text).map(EdnValue)
     }
 }
 
 /// Converts a history value from JSON text to EDN text.
-pub(crate) fn edn_text(json: &str) -> String {
-    edn::json::form_of(json).to_string()
+pub(crate) fn json_to_edn_text(json: &str) -> String {
+    edn::json::json_to_form(json).to_string()
 }
 
 /// Options for reading a history, which supply what the file itself does not state.
 #[derive(Debug, Clone, Default)]
 pub struct ReadOptions {
     /// The file format, or `None` to detect it from the start of the file.
-    pub format: Option<Format>,
+    pub format: Option<HistoryFormat>,
     /// Whether EDN values are `[key value]` tuples, as in `jepsen.independent`.
-    pub independent: Independent,
+    pub independent: IndependentKeys,
     /// Initial register value in EDN and log files; nil if `None`. It is imported as `null`, the
     /// checkers' initial state. If it is not nil, a read of nil is ignored, as in Knossos.
     pub initial: Option<EdnValue>,
     /// User-supplied meanings for the names in the file that Squall does not know.
-    pub fields: FieldNames,
+    pub fields: FieldMapping,
     /// Whether different representations of a value are equal. With `None`, both are tried.
-    pub values: Option<Spellings>,
+    pub values: Option<ValueEquality>,
     /// Thread count and chunk size for reading JSON lines. They do not affect the result.
-    pub chunking: Chunking,
+    pub chunking: ChunkOptions,
 }
 
 /// An imported history, with notes for the user.
 #[derive(Debug, Clone)]
-pub struct Import {
+pub struct ImportedHistory {
     /// The history in its most likely interpretation.
     pub history: History,
     /// The format that the file was read as.
-    pub format: Format,
+    pub format: HistoryFormat,
     /// One-line notes on the guesses made while reading.
     pub notes: Vec<String>,
 }
 
 /// An imported file with all of its plausible interpretations.
 #[derive(Debug, Clone)]
-pub struct Understood {
+pub struct InterpretedFile {
     /// The histories that the file may describe.
-    pub interpretations: Interpretations,
+    pub interpretations: InterpretationSet,
     /// The format that the file was read as.
-    pub format: Format,
+    pub format: HistoryFormat,
     /// One-line notes on the guesses made while reading.
     pub notes: Vec<String>,
 }
@@ -184,13 +184,16 @@ pub struct Understood {
 /// # Errors
 /// If the source cannot be read, is malformed, or has contradictory operations. The error gives the
 /// line, and the column and operation where the format has them.
-pub fn read(mut source: impl Read + Send, options: &ReadOptions) -> Result<Import, ReadError> {
-    let mut understood = understand_as(&mut source, options, None, false)?;
-    understood.notes.extend(understood.interpretations.omissions());
-    Ok(Import {
-        history: understood.interpretations.main.history,
-        format: understood.format,
-        notes: understood.notes,
+pub fn read(
+    mut source: impl Read + Send,
+    options: &ReadOptions,
+) -> Result<ImportedHistory, HistoryReadError> {
+    let mut file = read_and_interpret(&mut source, options, None, false)?;
+    file.notes.extend(file.interpretations.omission_notes());
+    Ok(ImportedHistory {
+        history: file.interpretations.main.history,
+        format: file.format,
+        notes: file.notes,
     })
 }
 
@@ -198,138 +201,162 @@ pub fn read(mut source: impl Read + Send, options: &ReadOptions) -> Result<Impor
 ///
 /// # Errors
 /// As for [`read()`], and if the history does not support the requested `order`.
-pub fn understand(
+pub fn read_interpretations(
     mut source: impl Read + Send,
     options: &ReadOptions,
-    order: Option<Order>,
-) -> Result<Understood, ReadError> {
-    understand_as(&mut source, options, order, true)
+    order: Option<EventOrder>,
+) -> Result<InterpretedFile, HistoryReadError> {
+    read_and_interpret(&mut source, options, order, true)
 }
 
 /// Reads and interprets a file. Not generic, so that the readers are compiled in this crate, at its
 /// optimisation level.
-fn understand_as(
+fn read_and_interpret(
     source: &mut (dyn Read + Send),
     options: &ReadOptions,
-    order: Option<Order>,
-    all: bool,
-) -> Result<Understood, ReadError> {
-    let Raw { mut history, format, mut notes, open } = read_raw(source, options)?;
-    history.header.as_ref().map_or(Ok(()), promises::check)?;
+    order: Option<EventOrder>,
+    wants_all: bool,
+) -> Result<InterpretedFile, HistoryReadError> {
+    let RawImport { mut history, format, mut notes, ambiguities } = read_raw(source, options)?;
+    history.header.as_ref().map_or(Ok(()), guarantees::validate_header)?;
     let fields = &options.fields;
     let dropped = functions::drop_ignored(&mut history, fields);
-    leftovers::check_given_names(&history, fields, &dropped)?;
-    if !history.is_recorded() && !fields.is_verbatim() {
-        functions::translate(&mut history, fields, format, &open);
-        nested::open_objects(&mut history, fields);
+    unrecognized::check_mapped_names_exist(&history, fields, &dropped)?;
+    if !history.is_native() && !fields.is_verbatim() {
+        functions::translate_names(&mut history, fields, format, &ambiguities);
+        nested::flatten_request_options(&mut history, fields);
     }
-    if matches!(format, Format::Edn | Format::PorcupineKv | Format::JepsenLog) {
+    if matches!(format, HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog)
+    {
         history.annotations_mut().is_edn = true;
     }
     let question = RefCell::default();
-    let given = Given { format, options, order, open: &open, question: &question };
-    let (mut interpretations, guessed) = interpret::with_all_answers(history, given, all)?;
-    notes.extend(guessed);
-    if all {
-        interpret::add_turns(&mut interpretations, fields, &open);
+    let context =
+        InterpretContext { format, options, order, ambiguities: &ambiguities, question: &question };
+    let (mut interpretations, guesses) = interpret::interpret_history(history, context, wants_all)?;
+    notes.extend(guesses);
+    if wants_all {
+        interpret::add_sequential_interpretations(&mut interpretations, fields, &ambiguities);
     }
-    interpretations.lacks_real_time = open.lacks_begins || open.lacks_ends;
-    interpretations.doubted.clone_from(&open.doubted);
+    interpretations.lacks_real_time =
+        ambiguities.lacks_invocations || ambiguities.lacks_completions;
+    interpretations.possible_failures.clone_from(&ambiguities.possible_failures);
     interpretations.dropped_functions = dropped;
-    let ignored = leftovers::ignored_fields(&interpretations.main.history, fields);
+    let ignored = unrecognized::ignored_fields(&interpretations.main.history, fields);
     interpretations.ignored_fields.splice(..0, ignored);
     if fields.is_strict() {
-        leftovers::check_strictly(&interpretations, &open)?;
+        unrecognized::enforce_strict(&interpretations, &ambiguities)?;
     }
-    Ok(Understood { interpretations, format, notes })
+    Ok(InterpretedFile { interpretations, format, notes })
 }
 
 /// A parsed file whose values have not been interpreted yet.
-struct Raw {
+struct RawImport {
     history: History,
-    format: Format,
+    format: HistoryFormat,
     notes: Vec<String>,
     /// Ambiguities caused by field names that are not Squall's own.
-    open: Open,
+    ambiguities: FileAmbiguities,
 }
 
-fn read_raw(source: &mut (dyn Read + Send), options: &ReadOptions) -> Result<Raw, ReadError> {
-    let findings = Findings::default();
-    let refused = |kind| ReadError { line: 1, column: None, operation: None, kind };
-    let text = Text::open(source, &findings).map_err(|error| refused(error.into()))?;
-    let mut text = without_line_numbers(text, &findings).map_err(|error| refused(error.into()))?;
-    let header = header::take_foreign(&mut text);
-    let text = text.unwrapped(&findings).map_err(|error| refused(error.into()))?;
-    let route = route::choose(text, &options.fields, options.format, &findings);
-    let (read, format) = match route.map_err(refused)? {
-        Route::Known(text) => {
-            let text = prepared(text, options.format, &findings).map_err(refused)?;
+fn read_raw(
+    source: &mut (dyn Read + Send),
+    options: &ReadOptions,
+) -> Result<RawImport, HistoryReadError> {
+    let findings = ReadDiagnostics::default();
+    let file_error = |kind| HistoryReadError { line: 1, column: None, operation: None, kind };
+    let text = PeekedSource::open(source, &findings).map_err(|error| file_error(error.into()))?;
+    let mut text = strip_line_numbers(text, &findings).map_err(|error| file_error(error.into()))?;
+    let header = header::take_external_header(&mut text);
+    let text = text.unwrap_operation_array(&findings).map_err(|error| file_error(error.into()))?;
+    let route = route::choose_reader(text, &options.fields, options.format, &findings);
+    let (read, format) = match route.map_err(file_error)? {
+        ReaderChoice::Known(text) => {
+            let text = prepare_text(text, options.format, &findings).map_err(file_error)?;
             let format = options.format.unwrap_or_else(|| detect(&text.head));
-            (read_known(text, format, options, &findings), format)
+            (read_known_format(text, format, options, &findings), format)
         }
-        Route::Records(text, sample, format) => {
-            let (source, given) = (text.into_source(), &options.fields);
-            (records::read(source, &sample, given, &findings, options.chunking), format)
+        ReaderChoice::Records(text, sample, format) => {
+            let (source, names) = (text.into_source(), &options.fields);
+            (records::read(source, &sample, names, &findings, options.chunking), format)
         }
     };
-    let open = findings.take_open();
-    let (mut history, notes) = findings.conclude(read)?;
+    let ambiguities = findings.take_ambiguities();
+    let (mut history, notes) = findings.finish(read)?;
     history.header = history.header.or(header);
-    Ok(Raw { history, format, notes, open })
+    Ok(RawImport { history, format, notes, ambiguities })
 }
 
 /// Parses a text whose field names are those of a known format.
-fn read_known(
-    text: Text<'_>,
-    format: Format,
+fn read_known_format(
+    text: PeekedSource<'_>,
+    format: HistoryFormat,
     options: &ReadOptions,
-    findings: &Findings,
-) -> Result<History, ReadError> {
+    findings: &ReadDiagnostics,
+) -> Result<History, HistoryReadError> {
     let source = text.into_source();
-    let buffered = |source| BufReader::with_capacity(READ_BYTES, source);
+    let buffered = |source| BufReader::with_capacity(READ_BUFFER_BYTES, source);
     match format {
-        Format::Squall => History::read_raw(source, options.chunking),
-        Format::Binary => binary::read(source, options.chunking.threads),
-        Format::OperationLines => operation_lines::read(source, options.chunking),
-        Format::Edn | Format::PorcupineKv => edn::operations::read(buffered(source), format),
-        Format::Etcd => etcd::read(buffered(source), findings),
-        Format::JepsenLog => jepsen_log::read(buffered(source), findings)
-            .and_then(|log| assemble::history(log.entries, log.lines, log.rules)),
+        HistoryFormat::Squall => History::read_raw(source, options.chunking),
+        HistoryFormat::Binary => binary::read_binary(source, options.chunking.threads),
+        HistoryFormat::OperationLines => operation_lines::read(source, options.chunking),
+        HistoryFormat::Edn | HistoryFormat::PorcupineKv => {
+            edn::operations::read_edn(buffered(source), format)
+        }
+        HistoryFormat::Etcd => etcd::read_etcd(buffered(source), findings),
+        HistoryFormat::JepsenLog => jepsen_log::read(buffered(source), findings)
+            .and_then(|log| assemble::assemble_history(log.entries, log.lines, log.rules)),
     }
 }
 
 /// Strips leading line numbers from `text` if that makes its format recognisable.
-fn without_line_numbers<'a>(text: Text<'a>, findings: &Findings) -> std::io::Result<Text<'a>> {
-    if !matches!(Notation::of(&text.head), Notation::Unknown | Notation::Edn) {
+fn strip_line_numbers<'a>(
+    text: PeekedSource<'a>,
+    findings: &ReadDiagnostics,
+) -> std::io::Result<PeekedSource<'a>> {
+    if !matches!(FileSyntax::detect(&text.head), FileSyntax::Unknown | FileSyntax::Edn) {
         return Ok(text);
     }
     let is_known = |head: &Vec<u8>| {
-        Notation::of(head) != Notation::Unknown || Writing::of_text(head, false).is_some()
+        FileSyntax::detect(head) != FileSyntax::Unknown
+            || RecordSyntax::detect(head, false).is_some()
     };
-    if text::without_numbers(&text.head).filter(is_known).is_none() {
+    if text::strip_line_numbers(&text.head).filter(is_known).is_none() {
         return Ok(text);
     }
-    findings.note("the line numbers at the start of each line were ignored");
-    text.unnumbered()
+    findings.add_note("the line numbers at the start of each line were ignored");
+    text.into_unnumbered()
 }
 
 /// Rearranges `text` into the lines or forms that its parser expects. Rejects non-history files.
-fn prepared<'a>(
-    text: Text<'a>,
-    asked: Option<Format>,
-    findings: &Findings,
-) -> Result<Text<'a>, ReadErrorKind> {
-    let notation = asked.map_or_else(|| Notation::of(&text.head), Notation::of_format);
-    if asked.is_none() && notation != Notation::Binary {
-        let what = foreign::named(&text.head);
-        let guessed = || foreign::guessed(&text.head).filter(|_| notation == Notation::Unknown);
-        if let Some(what) = what.or_else(guessed) {
-            return Err(ReadErrorKind::Foreign(what));
+fn prepare_text<'a>(
+    text: PeekedSource<'a>,
+    requested: Option<HistoryFormat>,
+    findings: &ReadDiagnostics,
+) -> Result<PeekedSource<'a>, ReadErrorKind> {
+    let notation =
+        requested.map_or_else(|| FileSyntax::detect(&text.head), FileSyntax::from_format);
+    if requested.is_none() && notation != FileSyntax::Binary {
+        let description = non_history::identify_file_type(&text.head);
+        let guessed =
+            || non_history::guess_file_type(&text.head).filter(|_| notation == FileSyntax::Unknown);
+        if let Some(description) = description.or_else(guessed) {
+            return Err(ReadErrorKind::Foreign(description));
         }
     }
     Ok(match notation {
-        Notation::Json if !has_header(&text.head) => text.objects(findings)?,
-        Notation::Edn => text.forms(findings)?,
-        Notation::Json | Notation::Binary | Notation::JepsenLog | Notation::Unknown => text,
+        FileSyntax::Json if !has_squall_header(&text.head) => text.into_json_lines(findings)?,
+        FileSyntax::Edn => text.into_complete_forms(findings)?,
+        FileSyntax::Json | FileSyntax::Binary | FileSyntax::JepsenLog | FileSyntax::Unknown => text,
     })
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ChunkOptions as Chunking, EventOrder as Order, FieldMapping as FieldNames,
+    HistoryFormat as Format, ImportedHistory as Import, IndependentKeys as Independent,
+    InterpretationSet as Interpretations, InterpretedFile as Understood,
+    ValueEquality as Spellings, read_interpretations as understand,
+    read_transactions as transactions,
+};

@@ -18,19 +18,21 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use self::processes::Processes;
-use self::row::{Row, SlowRow};
-use crate::escape::visible;
-use crate::history::chunks::{self, Chunking, LineReader};
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::extra_fields::other_fields;
-use crate::history::line::Actor;
-use crate::history::operation::{Function, KeyId, NEVER_NS, Operation, Outcome, SmallId, UNSAID};
-use crate::history::pairing::{self, NAMED_FIRST, TIME_NS_MAX};
+use self::processes::OverlapChecker;
+use self::row::{FastRow, SlowRow};
+use crate::escape::printable;
+use crate::history::chunks::{self, ChunkOptions, LineConsumer};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::extra_fields::unknown_fields;
+use crate::history::line::ProcessRef;
+use crate::history::operation::{
+    KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId, UNSPECIFIED_ERROR,
+};
+use crate::history::pairing::{self, FIRST_NAMED_PROCESS, TIME_NS_MAX};
 use crate::history::read::LINE_BYTES_MAX;
-use crate::history::values::{DEPTH_MAX, TooDeep, ValueId};
+use crate::history::values::{DEPTH_MAX, NestingTooDeep, ValueId};
 use crate::history::vocabulary::reports_absence;
-use crate::history::{CutLine, History};
+use crate::history::{History, TruncatedLine};
 
 /// Maximum length of a parse error message, which may quote the line.
 const ERROR_CHARS_MAX: usize = 200;
@@ -49,41 +51,44 @@ const WITH_RESULT: [&str; 3] = ["read", "get", "dequeue"];
 /// # Errors
 /// Fails if the source cannot be read, a line is not an operation, or two operations of one process
 /// overlap.
-pub(super) fn read(source: impl Read + Send, chunking: Chunking) -> Result<History, ReadError> {
-    let mut rows = Rows::default();
-    chunks::read(source, &mut rows, chunking)?;
+pub(super) fn read(
+    source: impl Read + Send,
+    chunking: ChunkOptions,
+) -> Result<History, HistoryReadError> {
+    let mut rows = OperationLineReader::default();
+    chunks::read_lines(source, &mut rows, chunking)?;
     rows.finish()
 }
 
 #[derive(Default)]
-pub(crate) struct Rows {
+pub(crate) struct OperationLineReader {
     history: History,
-    processes: Processes,
-    refused: Option<SmallId>,
+    processes: OverlapChecker,
+    cas_failure_kind: Option<SmallId>,
     last_key: Option<KeyId>,
-    /// Names of the named processes, indexed by process number minus [`NAMED_FIRST`].
+    /// Names of the named processes, indexed by process number minus [`FIRST_NAMED_PROCESS`].
     names: Vec<Arc<str>>,
     by_name: FxHashMap<Box<str>, u64>,
 }
 
-impl LineReader for Rows {
-    type Row = Row;
+impl LineConsumer for OperationLineReader {
+    type ParsedLine = FastRow;
 
-    const LINE_BYTES_USUAL: usize = 90;
+    const TYPICAL_LINE_BYTES: usize = 90;
 
-    fn parse(piece: &[u8], begin: usize) -> Option<(Row, usize)> {
-        Row::parse(piece, begin)
+    fn parse(chunk: &[u8], begin: usize) -> Option<(FastRow, usize)> {
+        FastRow::parse(chunk, begin)
     }
 
-    fn take_rows(&mut self, piece: &[u8], rows: &[Row]) -> Result<(), ReadError> {
+    fn consume_rows(&mut self, chunk: &[u8], rows: &[FastRow]) -> Result<(), HistoryReadError> {
         for row in rows {
             self.history.lines += 1;
-            self.take_row(piece, row)?;
+            self.add_fast_row(chunk, row)?;
         }
         Ok(())
     }
 
-    fn take_line(&mut self, line: &[u8]) -> Result<(), ReadError> {
+    fn consume_line(&mut self, line: &[u8]) -> Result<(), HistoryReadError> {
         self.history.lines += 1;
         if line.len() > LINE_BYTES_MAX {
             return Err(self.error(ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX }));
@@ -97,18 +102,18 @@ impl LineReader for Rows {
             return Err(self.error(ReadErrorKind::Row("expected a JSON object".into())));
         }
         let number = self.history.lines;
-        let is_feed = self.history.feeds.take(text, number);
+        let is_feed = self.history.feeds.try_add_line(text, number);
         if is_feed.map_err(|error| self.error(ReadErrorKind::Row(error.to_string())))? {
             return Ok(());
         }
         match serde_json::from_slice::<SlowRow<'_>>(text) {
             Ok(mut row) => {
-                self.keep_extra_fields(text, &mut row);
-                self.take_slow_row(&row)
+                self.store_extra_fields(text, &mut row);
+                self.add_slow_row(&row)
             }
             Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
                 self.history.cut_line =
-                    Some(CutLine { line: self.history.lines, bytes: line.len() });
+                    Some(TruncatedLine { line: self.history.lines, bytes: line.len() });
                 Ok(())
             }
             Err(error) => {
@@ -116,56 +121,56 @@ impl LineReader for Rows {
                 let message = error.to_string();
                 let reason =
                     message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
-                Err(ReadError {
+                Err(HistoryReadError {
                     column: (error.column() > 0).then(|| error.column() + indent),
-                    ..self.error(ReadErrorKind::Row(visible(reason, ERROR_CHARS_MAX)))
+                    ..self.error(ReadErrorKind::Row(printable(reason, ERROR_CHARS_MAX)))
                 })
             }
         }
     }
 
-    fn error_at_next(&self, kind: ReadErrorKind) -> ReadError {
-        ReadError { line: self.history.lines + 1, ..self.error(kind) }
+    fn error_at_next_line(&self, kind: ReadErrorKind) -> HistoryReadError {
+        HistoryReadError { line: self.history.lines + 1, ..self.error(kind) }
     }
 }
 
-impl Rows {
+impl OperationLineReader {
     /// Adds an operation line that was converted from another format, under its original line
     /// number.
-    pub(super) fn take_at(&mut self, line: u64, text: &[u8]) -> Result<(), ReadError> {
+    pub(super) fn add_line_at(&mut self, line: u64, text: &[u8]) -> Result<(), HistoryReadError> {
         self.history.lines = line - 1;
-        self.take_line(text)
+        self.consume_line(text)
     }
 
-    fn take_row(&mut self, piece: &[u8], row: &Row) -> Result<(), ReadError> {
-        let key = row.key.of(piece);
+    fn add_fast_row(&mut self, chunk: &[u8], row: &FastRow) -> Result<(), HistoryReadError> {
+        let key = row.key.slice(chunk);
         let last = self.last_key.and_then(|last| self.history.keys.get(last.index()));
         if last.map(str::as_bytes) != Some(key) {
-            self.last_key = self.key(row.key.text(piece))?;
+            self.last_key = self.intern_key(row.key.decode_str(chunk))?;
         }
         let line = u32::try_from(self.history.lines).map_err(|_| self.error(TOO_MANY_LINES))?;
         let mut operation = row.operation;
         operation.key = self.last_key;
         operation.invoke_line = line;
         operation.complete_line = if operation.returned_ns == NEVER_NS { 0 } else { line };
-        if operation.f == Function::Cas {
+        if operation.f == OpFunction::Cas {
             operation.argument =
-                self.history.values.pair_of(operation.argument, operation.observed);
+                self.history.values.intern_pair(operation.argument, operation.observed);
             operation.observed =
                 if operation.outcome == Outcome::Ok { operation.argument } else { ValueId::NONE };
             if operation.outcome == Outcome::Fail {
-                operation.error_kind = Some(self.refused());
+                operation.error_kind = Some(self.cas_failure_kind());
             }
         }
-        self.add(operation)
+        self.add_operation(operation)
     }
 
     /// Stores the non-standard fields of a line. A line that reports an absent key gets a null
     /// result.
-    fn keep_extra_fields(&mut self, text: &[u8], row: &mut SlowRow<'_>) {
+    fn store_extra_fields(&mut self, text: &[u8], row: &mut SlowRow<'_>) {
         let optional = [row.key.is_some(), row.arg.is_some(), row.res.is_some()];
         let n_known = 4 + optional.into_iter().filter(|is_present| *is_present).count();
-        for (name, value) in other_fields(text, &ROW_FIELDS, n_known) {
+        for (name, value) in unknown_fields(text, &ROW_FIELDS, n_known) {
             if row.res.is_none() && reports_absence(name.as_str(), value.get()) {
                 row.res = Some(RawValue::NULL);
             }
@@ -174,43 +179,51 @@ impl Rows {
         }
     }
 
-    fn take_slow_row(&mut self, row: &SlowRow<'_>) -> Result<(), ReadError> {
-        let f = pairing::function(&mut self.history, row.f.as_str())
+    fn add_slow_row(&mut self, row: &SlowRow<'_>) -> Result<(), HistoryReadError> {
+        let f = pairing::intern_function(&mut self.history, row.f.as_str())
             .map_err(|kind| self.error(kind))?;
         let key = match &row.key {
-            Some(key) => self.key(key.as_str())?,
+            Some(key) => self.intern_key(key.as_str())?,
             None => None,
         };
-        self.refuse_omitted(row)?;
+        self.reject_omitted_values(row)?;
         let mut value = |json: Option<&RawValue>| match json.map(RawValue::get) {
             None | Some("null") => Ok(ValueId::NULL),
             Some(json) => self.history.values.intern(json),
         };
         // The success flag of a `cas` is not a register value.
-        let res = row.res.filter(|_| f != Function::Cas);
+        let res = row.res.filter(|_| f != OpFunction::Cas);
         let values = value(row.arg).and_then(|argument| Ok((argument, value(res)?)));
-        let (argument, result) = values
-            .map_err(|TooDeep| self.error(ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX }))?;
+        let (argument, result) = values.map_err(|NestingTooDeep| {
+            self.error(ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX })
+        })?;
         let cas_done = match row.res.map(|res| res.get()) {
             Some("true") => Some(true),
             Some("false") => Some(false),
             _ => None,
         };
-        let process = self.process(&row.process, row.returned_ns.is_none());
-        self.push(process, f, key, argument, (result, cas_done), (row.invoked_ns, row.returned_ns))
+        let process = self.process_number(&row.process, row.returned_ns.is_none());
+        self.build_operation(
+            process,
+            f,
+            key,
+            argument,
+            (result, cas_done),
+            (row.invoked_ns, row.returned_ns),
+        )
     }
 
     /// Returns the number of a numbered or named process. An indeterminate operation of a named
     /// process may overlap all its later operations, so it gets a fresh number.
-    fn process(&mut self, process: &Actor<'_>, is_unknown: bool) -> u64 {
+    fn process_number(&mut self, process: &ProcessRef<'_>, is_unknown: bool) -> u64 {
         let name = match process {
-            Actor::Client(process) => return *process,
-            Actor::Named(name) => name.as_ref(),
+            ProcessRef::Client(process) => return *process,
+            ProcessRef::Named(name) => name.as_ref(),
         };
         if let Some(&known) = self.by_name.get(name).filter(|_| !is_unknown) {
             return known;
         }
-        let process = NAMED_FIRST + self.names.len() as u64;
+        let process = FIRST_NAMED_PROCESS + self.names.len() as u64;
         self.names.push(name.into());
         if !is_unknown {
             self.by_name.insert(name.into(), process);
@@ -220,7 +233,7 @@ impl Rows {
 
     /// Rejects a line without a required `arg` or `res`. Go's `omitempty` drops 0, `""` and
     /// `false`, so a missing value could be any of them, or null.
-    fn refuse_omitted(&self, row: &SlowRow<'_>) -> Result<(), ReadError> {
+    fn reject_omitted_values(&self, row: &SlowRow<'_>) -> Result<(), HistoryReadError> {
         let f = row.f.as_str();
         let missing = if row.arg.is_none() && WITH_ARGUMENT.contains(&f) {
             "arg"
@@ -237,15 +250,15 @@ impl Rows {
         ))))
     }
 
-    fn push(
+    fn build_operation(
         &mut self,
         process: u64,
-        f: Function,
+        f: OpFunction,
         key: Option<KeyId>,
         argument: ValueId,
         (result, cas_done): (ValueId, Option<bool>),
         (invoked_ns, returned_ns): (u64, Option<u64>),
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), HistoryReadError> {
         let line = u32::try_from(self.history.lines).map_err(|_| self.error(TOO_MANY_LINES))?;
         let mut operation = Operation {
             process,
@@ -276,16 +289,16 @@ impl Rows {
                 invoke_line: self.history.lines,
             }));
         }
-        if f == Function::Cas {
+        if f == OpFunction::Cas {
             self.complete_cas(&mut operation, cas_done)?;
         } else if returned_ns.is_some() {
-            operation.observed = if f == Function::Write { argument } else { result };
+            operation.observed = if f == OpFunction::Write { argument } else { result };
         }
-        self.add(operation)
+        self.add_operation(operation)
     }
 
-    fn add(&mut self, operation: Operation) -> Result<(), ReadError> {
-        self.processes.take(&self.history, &operation).map_err(|kind| self.error(kind))?;
+    fn add_operation(&mut self, operation: Operation) -> Result<(), HistoryReadError> {
+        self.processes.check_next(&self.history, &operation).map_err(|kind| self.error(kind))?;
         self.history.operations.push(operation);
         Ok(())
     }
@@ -295,13 +308,13 @@ impl Rows {
         &mut self,
         operation: &mut Operation,
         done: Option<bool>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<(), HistoryReadError> {
         match (operation.outcome, done) {
             (Outcome::Unknown, _) => {}
             (_, Some(true)) => operation.observed = operation.argument,
             (_, Some(false)) => {
                 operation.outcome = Outcome::Fail;
-                operation.error_kind = Some(self.refused());
+                operation.error_kind = Some(self.cas_failure_kind());
             }
             (_, None) => {
                 return Err(self.error(ReadErrorKind::Row(
@@ -312,7 +325,7 @@ impl Rows {
         Ok(())
     }
 
-    fn key(&mut self, name: &str) -> Result<Option<KeyId>, ReadError> {
+    fn intern_key(&mut self, name: &str) -> Result<Option<KeyId>, HistoryReadError> {
         KeyId::new(self.history.keys.intern(name)).map(Some).ok_or_else(|| {
             self.error(ReadErrorKind::TooMany { what: "keys", limit: u64::from(u32::MAX) })
         })
@@ -320,26 +333,26 @@ impl Rows {
 
     /// Returns the error kind of a failed `cas`, which leaves open whether the comparison failed or
     /// the store refused for another reason.
-    fn refused(&mut self) -> SmallId {
+    fn cas_failure_kind(&mut self) -> SmallId {
         let kinds = &mut self.history.error_kinds;
-        *self.refused.get_or_insert_with(|| {
-            SmallId::new(kinds.intern(UNSAID))
+        *self.cas_failure_kind.get_or_insert_with(|| {
+            SmallId::new(kinds.intern(UNSPECIFIED_ERROR))
                 .expect("it is the only kind of error these files have")
         })
     }
 
-    pub(crate) fn finish(mut self) -> Result<History, ReadError> {
+    pub(crate) fn finish(mut self) -> Result<History, HistoryReadError> {
         self.processes
             .finish(&self.history)
-            .map_err(|(line, kind)| ReadError { line, ..self.error(kind) })?;
+            .map_err(|(line, kind)| HistoryReadError { line, ..self.error(kind) })?;
         self.history.operations.shrink_to_fit();
-        pairing::number_names(&mut self.history, self.names);
+        pairing::renumber_named_processes(&mut self.history, self.names);
         Ok(self.history)
     }
 
     /// Returns an error located at the current line.
-    fn error(&self, kind: ReadErrorKind) -> ReadError {
-        ReadError { line: self.history.lines, column: None, operation: None, kind }
+    fn error(&self, kind: ReadErrorKind) -> HistoryReadError {
+        HistoryReadError { line: self.history.lines, column: None, operation: None, kind }
     }
 }
 

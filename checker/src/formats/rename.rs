@@ -5,28 +5,28 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
-use super::edn::Form;
-use super::edn::reader::{Item, Reader};
-use super::text::{Findings, Source};
+use super::edn::EdnForm;
+use super::edn::reader::{EdnItem, EdnReader};
+use super::text::{ByteSource, ReadDiagnostics};
 use crate::history::extra_fields::object_fields;
 use crate::history::read::LINE_BYTES_MAX;
 
 /// The field renames to apply to each line. `data.op` is the field `op` of the object `data`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Renames {
+pub(super) struct FieldRenames {
     /// Pairs of old and new name.
     pub(super) names: Vec<(String, &'static str)>,
     /// Nested fields to move to the top level, since the fast readers do not look inside objects.
     pub(super) nested: Vec<String>,
 }
 
-impl Renames {
+impl FieldRenames {
     fn new_name<'a>(&self, path: &'a str) -> &'a str {
         self.names.iter().find(|(old, _)| old == path).map_or(path, |(_, new)| new)
     }
 
     /// Returns whether the object at `path` contains a field that must move to the top level.
-    fn opens(&self, path: &str) -> bool {
+    fn needs_flattening(&self, path: &str) -> bool {
         let is_within = |old: &str| old.strip_prefix(path).is_some_and(|it| it.starts_with('.'));
         self.nested.iter().any(|nested| is_within(nested))
     }
@@ -34,7 +34,7 @@ impl Renames {
     fn push_json(&self, object: &[u8], prefix: &str, out: &mut Vec<String>) -> Option<()> {
         for (name, value) in object_fields(object).ok()? {
             let path = format!("{prefix}{}", name.as_str());
-            if value.get().starts_with('{') && self.opens(&path) {
+            if value.get().starts_with('{') && self.needs_flattening(&path) {
                 self.push_json(value.get().as_bytes(), &format!("{path}."), out)?;
             } else {
                 out.push(format!("{}:{value}", serde_json::Value::from(self.new_name(&path))));
@@ -43,28 +43,33 @@ impl Renames {
         Some(())
     }
 
-    fn push_edn(&self, pairs: Vec<(Form, Form)>, prefix: &str, out: &mut Vec<(Form, Form)>) {
+    fn push_edn(
+        &self,
+        pairs: Vec<(EdnForm, EdnForm)>,
+        prefix: &str,
+        out: &mut Vec<(EdnForm, EdnForm)>,
+    ) {
         for (name, value) in pairs {
             let Some(path) = name.as_name().map(|name| format!("{prefix}{name}")) else {
                 out.push((name, value));
                 continue;
             };
             match value {
-                Form::Map(inner) if self.opens(&path) => {
+                EdnForm::Map(inner) if self.needs_flattening(&path) => {
                     self.push_edn(inner, &format!("{path}."), out);
                 }
                 value if prefix.is_empty() && self.new_name(&path) == path => {
                     out.push((name, value))
                 }
-                value => out.push((Form::Keyword(self.new_name(&path).to_owned()), value)),
+                value => out.push((EdnForm::Keyword(self.new_name(&path).to_owned()), value)),
             }
         }
     }
 
     /// Renames the fields in a stream of JSON lines. A line that is not an object passes unchanged.
-    pub(super) fn json<'a>(self, source: Source<'a>) -> Source<'a> {
+    pub(super) fn apply_to_json<'a>(self, source: ByteSource<'a>) -> ByteSource<'a> {
         let mut source = BufReader::new(source);
-        pieces(move || {
+        reader_from_fn(move || {
             let mut line = Vec::new();
             source.by_ref().take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line)?;
             let mut fields = Vec::new();
@@ -77,9 +82,13 @@ impl Renames {
 
     /// Renames the fields in an EDN stream, keeping each map on its original line. A syntax error
     /// rejects the file.
-    pub(super) fn edn<'a>(self, source: Source<'a>, findings: &Findings) -> Source<'a> {
-        let mut reader = Reader::new(BufReader::new(source), 1);
-        let (findings, mut closer, mut line) = (findings.clone(), None, 1);
+    pub(super) fn apply_to_edn<'a>(
+        self,
+        source: ByteSource<'a>,
+        diagnostics: &ReadDiagnostics,
+    ) -> ByteSource<'a> {
+        let mut reader = EdnReader::new(BufReader::new(source), 1);
+        let (diagnostics, mut closer, mut line) = (diagnostics.clone(), None, 1);
         let mut next = move || {
             while let Some(byte) = reader.skip_blank()? {
                 if closer.is_none() && matches!(byte, b'[' | b'(') {
@@ -87,21 +96,21 @@ impl Renames {
                     reader.bump(byte)?;
                     continue;
                 }
-                reader.renew_bound();
+                reader.reset_size_limit();
                 let start = reader.line;
-                let form = match reader.item(closer, 0)? {
-                    Item::Form(form) => form.untagged(),
-                    Item::Close => {
+                let form = match reader.read_item(closer, 0)? {
+                    EdnItem::Form(form) => form.untagged(),
+                    EdnItem::Close => {
                         closer = None;
                         continue;
                     }
-                    Item::End => break,
+                    EdnItem::Eof => break,
                 };
                 let form = match form {
-                    Form::Map(pairs) => {
+                    EdnForm::Map(pairs) => {
                         let mut renamed = Vec::new();
                         self.push_edn(pairs, "", &mut renamed);
-                        Form::Map(renamed)
+                        EdnForm::Map(renamed)
                     }
                     other => other,
                 };
@@ -111,9 +120,9 @@ impl Renames {
             }
             Ok(Vec::new())
         };
-        pieces(move || {
+        reader_from_fn(move || {
             Ok(next().unwrap_or_else(|error| {
-                findings.refuse(error);
+                diagnostics.reject(error);
                 Vec::new()
             }))
         })
@@ -121,23 +130,23 @@ impl Renames {
 }
 
 /// Returns a reader over the buffers that `next` produces, up to the first empty one.
-fn pieces<'a>(next: impl FnMut() -> io::Result<Vec<u8>> + Send + 'a) -> Source<'a> {
-    struct Pieces<F> {
+fn reader_from_fn<'a>(next: impl FnMut() -> io::Result<Vec<u8>> + Send + 'a) -> ByteSource<'a> {
+    struct FnReader<F> {
         next: Option<F>,
         current: Cursor<Vec<u8>>,
     }
-    impl<F: FnMut() -> io::Result<Vec<u8>>> Read for Pieces<F> {
-        fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-            let mut count = self.current.read(into)?;
-            while let Some(next) = self.next.as_mut().filter(|_| count < into.len()) {
+    impl<F: FnMut() -> io::Result<Vec<u8>>> Read for FnReader<F> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            let mut count = self.current.read(buffer)?;
+            while let Some(next) = self.next.as_mut().filter(|_| count < buffer.len()) {
                 self.current = Cursor::new(next()?);
                 if self.current.get_ref().is_empty() {
                     self.next = None;
                 }
-                count += self.current.read(&mut into[count..])?;
+                count += self.current.read(&mut buffer[count..])?;
             }
             Ok(count)
         }
     }
-    Box::new(Pieces { next: Some(next), current: Cursor::default() })
+    Box::new(FnReader { next: Some(next), current: Cursor::default() })
 }

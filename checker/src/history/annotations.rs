@@ -12,20 +12,20 @@ use super::operation::Operation;
 use super::values::ValueId;
 
 /// An operation's line and process, which identify it in every interpretation of its file.
-type OperationId = (u64, u64);
+type AnnotationKey = (u64, u64);
 
-fn id(operation: &Operation) -> OperationId {
+fn annotation_key(operation: &Operation) -> AnnotationKey {
     (operation.invoke_line(), operation.process)
 }
 
 /// Side tables with the normalisation results of one history.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Annotations {
-    details: FxHashMap<OperationId, KeyDetail>,
+pub(crate) struct HistoryAnnotations {
+    details: FxHashMap<AnnotationKey, KeyMetadata>,
     /// The original argument and result of the operations that `--values alike` changed.
-    recorded_values: FxHashMap<OperationId, (ValueId, ValueId)>,
+    original_values: FxHashMap<AnnotationKey, (ValueId, ValueId)>,
     /// Description of the original form of each operation that normalisation rewrote.
-    origins: FxHashMap<OperationId, Cow<'static, str>>,
+    origins: FxHashMap<AnnotationKey, Cow<'static, str>>,
     /// Names of the extra fields whose meaning normalisation has applied.
     pub(crate) applied_fields: BTreeSet<String>,
     /// Whether the values were written as EDN.
@@ -42,7 +42,7 @@ pub(crate) struct Annotations {
 
 /// Preconditions, version tag and expiry of an operation on a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct KeyDetail {
+pub(crate) struct KeyMetadata {
     /// The operation takes effect only if the key exists.
     pub(crate) requires_presence: bool,
     /// The operation takes effect only if the key has this ETag or version.
@@ -50,7 +50,7 @@ pub(crate) struct KeyDetail {
     /// The ETag or version of the value that the operation read or wrote.
     pub(crate) tag: Option<Arc<str>>,
     /// Time after the invocation at which the key may expire.
-    pub(crate) lifetime_ns: Option<u64>,
+    pub(crate) ttl_ns: Option<u64>,
     /// Number of keys that a multi-key delete removed.
     pub(crate) n_removed: Option<i64>,
 }
@@ -62,50 +62,51 @@ pub(crate) struct UncheckedField {
     /// Description of what is unchecked, with the line; lower case, without a full stop.
     pub(crate) reason: String,
     /// Whether ignoring the field may hide a violation.
-    pub(crate) may_forbid: bool,
+    pub(crate) may_hide_violation: bool,
     /// Whether the field may explain an apparent violation.
-    pub(crate) may_excuse: bool,
+    pub(crate) may_explain_violation: bool,
 }
 
-impl Annotations {
-    pub(crate) fn detail(&self, operation: &Operation) -> Option<&KeyDetail> {
-        self.details.get(&id(operation))
+impl HistoryAnnotations {
+    pub(crate) fn metadata(&self, operation: &Operation) -> Option<&KeyMetadata> {
+        self.details.get(&annotation_key(operation))
     }
 
     /// Returns the operation's metadata for updating, and records `field` as a source of metadata.
-    pub(crate) fn detail_mut(&mut self, operation: &Operation, field: &str) -> &mut KeyDetail {
+    pub(crate) fn metadata_mut(&mut self, operation: &Operation, field: &str) -> &mut KeyMetadata {
         self.detail_field.get_or_insert_with(|| field.to_owned());
-        self.details.entry(id(operation)).or_default()
+        self.details.entry(annotation_key(operation)).or_default()
     }
 
     /// Describes the operation's original form as a sentence fragment, such as "a `delete`".
     pub(crate) fn origin(&self, operation: &Operation) -> Option<&str> {
-        self.origins.get(&id(operation)).map(|origin| &**origin)
+        self.origins.get(&annotation_key(operation)).map(|origin| &**origin)
     }
 
     /// Records the operation's original form, unless one is already recorded.
-    pub(crate) fn keep_origin(
+    pub(crate) fn record_origin(
         &mut self,
         operation: &Operation,
         origin: impl Into<Cow<'static, str>>,
     ) {
-        self.origins.entry(id(operation)).or_insert_with(|| origin.into());
+        self.origins.entry(annotation_key(operation)).or_insert_with(|| origin.into());
     }
 
     pub(crate) fn has_expiry(&self) -> bool {
-        self.details.values().any(|detail| detail.lifetime_ns.is_some())
+        self.details.values().any(|detail| detail.ttl_ns.is_some())
     }
 
-    pub(crate) fn recorded_values(&self, line: u64, process: u64) -> Option<(ValueId, ValueId)> {
-        self.recorded_values.get(&(line, process)).copied()
+    pub(crate) fn original_values(&self, line: u64, process: u64) -> Option<(ValueId, ValueId)> {
+        self.original_values.get(&(line, process)).copied()
     }
 
-    pub(crate) fn keep_recorded_values(&mut self, operation: &Operation) {
-        self.recorded_values.insert(id(operation), (operation.argument, operation.observed));
+    pub(crate) fn save_original_values(&mut self, operation: &Operation) {
+        self.original_values
+            .insert(annotation_key(operation), (operation.argument, operation.observed));
     }
 
     /// Records an unchecked field, at most once per field name.
-    pub(crate) fn leave_unchecked(&mut self, field: UncheckedField) {
+    pub(crate) fn record_unchecked(&mut self, field: UncheckedField) {
         self.applied_fields.insert(field.name.clone());
         if self.unchecked.iter().all(|known| known.name != field.name) {
             self.unchecked.push(field);
@@ -114,11 +115,11 @@ impl Annotations {
 }
 
 impl History {
-    pub(crate) fn annotations(&self) -> Option<&Annotations> {
+    pub(crate) fn annotations(&self) -> Option<&HistoryAnnotations> {
         self.values.annotations.as_deref()
     }
 
-    pub(crate) fn annotations_mut(&mut self) -> &mut Annotations {
+    pub(crate) fn annotations_mut(&mut self) -> &mut HistoryAnnotations {
         Arc::make_mut(self.values.annotations.get_or_insert_default())
     }
 

@@ -27,7 +27,7 @@ mod write;
 
 #[cfg(test)]
 pub(super) use self::checksum::checksum;
-pub(crate) use self::read::read;
+pub(crate) use self::read::read_binary;
 pub use self::write::write_binary;
 
 /// Signature at the start of every binary history.
@@ -43,11 +43,11 @@ const ROW_BYTES: usize = 60;
 const SECTION_ROWS: usize = 16_384;
 
 /// Type tags of the entries in the value table.
-const TEXT: u8 = 0;
-const PAIR: u8 = 1;
+const TAG_TEXT: u8 = 0;
+const TAG_PAIR: u8 = 1;
 
 /// Function codes. Other functions are numbered from `FIRST_OTHER` in name table order.
 const READ: u32 = 0;
 const WRITE: u32 = 1;
 const CAS: u32 = 2;
-const OTHERS: u32 = 3;
+const FIRST_OTHER: u32 = 3;

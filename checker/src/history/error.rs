@@ -7,7 +7,7 @@ use super::event::EventType;
 
 /// An error in reading a history, with its location in the file.
 #[derive(Debug, thiserror::Error)]
-pub struct ReadError {
+pub struct HistoryReadError {
     /// Line number, counted from 1.
     pub line: u64,
     /// Column in bytes, counted from 1, if the error has a position within the line.
@@ -19,7 +19,7 @@ pub struct ReadError {
     pub kind: ReadErrorKind,
 }
 
-impl fmt::Display for ReadError {
+impl fmt::Display for HistoryReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // These errors have no line number.
         if let ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_) | ReadErrorKind::Meaning(_) =
@@ -133,7 +133,7 @@ pub enum ReadErrorKind {
     #[error("{0}")]
     OfClient(String),
     /// A completion has no pending invocation.
-    #[error("process {process} has a completion (`{kind}`) but no pending invocation", kind = kind_name(*.kind))]
+    #[error("process {process} has a completion (`{kind}`) but no pending invocation", kind = event_type_name(*.kind))]
     NothingOpen {
         /// ID of the offending process.
         process: u64,
@@ -241,7 +241,7 @@ pub enum ReadErrorKind {
     },
 }
 
-fn kind_name(kind: EventType) -> &'static str {
+fn event_type_name(kind: EventType) -> &'static str {
     match kind {
         EventType::Invoke => "invoke",
         EventType::Ok => "ok",
@@ -249,3 +249,7 @@ fn kind_name(kind: EventType) -> &'static str {
         EventType::Info => "info",
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::HistoryReadError as ReadError;

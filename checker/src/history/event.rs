@@ -26,25 +26,25 @@ pub enum EventType {
 /// or `harness`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Process {
+pub enum EventProcess {
     /// A client process. After an `info` completion, the client continues under a new number.
     Client(u64),
     /// An actor that issues no operations.
     Named(String),
 }
 
-impl fmt::Display for Process {
+impl fmt::Display for EventProcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Process::Client(number) => write!(f, "{number}"),
-            Process::Named(name) => f.write_str(name),
+            EventProcess::Client(number) => write!(f, "{number}"),
+            EventProcess::Named(name) => f.write_str(name),
         }
     }
 }
 
 /// One line of a history file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Event {
+pub struct HistoryEvent {
     /// Identifies the event; ordering is by time. 0 if an external file has no index.
     #[serde(default)]
     pub index: u64,
@@ -54,7 +54,7 @@ pub struct Event {
     #[serde(rename = "type")]
     pub kind: EventType,
     /// The client process or named actor that caused the event.
-    pub process: Process,
+    pub process: EventProcess,
     /// Name of the operation or non-client event: `read`, `write`, `partition`, `phase`, …
     #[serde(deserialize_with = "super::line::name")]
     pub f: String,
@@ -82,3 +82,7 @@ pub struct Event {
     #[serde(flatten)]
     pub extra: Map<String, Value>,
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{EventProcess as Process, HistoryEvent as Event};

@@ -11,18 +11,18 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::History;
-use super::line::Text;
-use super::names::Names;
+use super::line::NameText;
+use super::names::NameTable;
 use super::operation::Operation;
 
 /// The extra fields of all lines of one file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ExtraFields {
-    names: Names,
+    names: NameTable,
     /// The JSON texts of all values, concatenated.
     texts: String,
     /// One entry per field, sorted by line.
-    entries: Vec<Entry>,
+    entries: Vec<ExtraFieldEntry>,
     /// Line and time of each `info` completion. An indeterminate [`Operation`] stores no completion
     /// time, but its error may later turn out to be a definite result.
     info_times: Vec<(u64, u64)>,
@@ -31,7 +31,7 @@ pub(crate) struct ExtraFields {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Entry {
+struct ExtraFieldEntry {
     line: u64,
     name: usize,
     start: usize,
@@ -43,7 +43,8 @@ impl ExtraFields {
     pub(crate) fn push(&mut self, line: u64, name: &str, json: &str) {
         let start = self.texts.len();
         self.texts.push_str(json);
-        let entry = Entry { line, name: self.names.intern(name), start, end: self.texts.len() };
+        let entry =
+            ExtraFieldEntry { line, name: self.names.intern(name), start, end: self.texts.len() };
         let index = match self.entries.last() {
             Some(last) if last.line > line => self.entries.partition_point(|it| it.line <= line),
             _ => self.entries.len(),
@@ -67,7 +68,7 @@ impl ExtraFields {
         &self,
         replace: impl Fn(&str, &str) -> Option<Vec<(String, String)>>,
     ) -> Option<ExtraFields> {
-        let fields = || self.entries.iter().map(|entry| (entry.line, self.field(entry)));
+        let fields = || self.entries.iter().map(|entry| (entry.line, self.name_and_value(entry)));
         fields().find_map(|(_, (name, json))| replace(name, json))?;
         let (info_times, status_names) = (self.info_times.clone(), self.status_names.clone());
         let mut table = ExtraFields { info_times, status_names, ..ExtraFields::default() };
@@ -85,10 +86,10 @@ impl ExtraFields {
         let mut is_seen = vec![false; self.names.len()];
         let firsts =
             self.entries.iter().filter(move |it| !std::mem::replace(&mut is_seen[it.name], true));
-        firsts.map(|entry| self.field(entry))
+        firsts.map(|entry| self.name_and_value(entry))
     }
 
-    fn field(&self, entry: &Entry) -> (&str, &str) {
+    fn name_and_value(&self, entry: &ExtraFieldEntry) -> (&str, &str) {
         (self.names.get(entry.name).unwrap_or_default(), &self.texts[entry.start..entry.end])
     }
 
@@ -97,19 +98,22 @@ impl ExtraFields {
         &self.info_times
     }
 
-    fn of_line(&self, line: u64) -> impl Iterator<Item = (&str, &str)> {
+    fn line_fields(&self, line: u64) -> impl Iterator<Item = (&str, &str)> {
         let first = self.entries.partition_point(|entry| entry.line < line);
         self.entries[first..]
             .iter()
             .take_while(move |entry| entry.line == line)
-            .map(|it| self.field(it))
+            .map(|it| self.name_and_value(it))
     }
 
     /// Returns the fields of an operation's invocation, then those of its completion.
-    pub(crate) fn of_operation(&self, operation: &Operation) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn operation_fields(
+        &self,
+        operation: &Operation,
+    ) -> impl Iterator<Item = (&str, &str)> {
         let completion = operation.complete_line().filter(|line| *line != operation.invoke_line());
         let lines = std::iter::once(operation.invoke_line()).chain(completion);
-        lines.flat_map(|line| self.of_line(line))
+        lines.flat_map(|line| self.line_fields(line))
     }
 }
 
@@ -120,7 +124,7 @@ impl History {
         self.values
             .extra_fields
             .as_deref()
-            .map(|it| it.of_operation(operation))
+            .map(|it| it.operation_fields(operation))
             .into_iter()
             .flatten()
     }
@@ -156,10 +160,10 @@ impl History {
 ///
 /// # Errors
 /// If the text is not one object.
-pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &RawValue)>> {
-    struct InOrder;
-    impl<'de> Visitor<'de> for InOrder {
-        type Value = Vec<(Text<'de>, &'de RawValue)>;
+pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(NameText<'_>, &RawValue)>> {
+    struct OrderedFieldsVisitor;
+    impl<'de> Visitor<'de> for OrderedFieldsVisitor {
+        type Value = Vec<(NameText<'de>, &'de RawValue)>;
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an object")
         }
@@ -172,18 +176,18 @@ pub(crate) fn object_fields(json: &[u8]) -> serde_json::Result<Vec<(Text<'_>, &R
         }
     }
     let mut deserializer = serde_json::Deserializer::from_slice(json);
-    let fields = deserializer.deserialize_map(InOrder)?;
+    let fields = deserializer.deserialize_map(OrderedFieldsVisitor)?;
     deserializer.end()?;
     Ok(fields)
 }
 
 /// Returns the fields of a JSON line that are not in `known`. The line has at least `n_known` known
 /// fields, so counting its colons spares most lines a second parse.
-pub(crate) fn other_fields<'a>(
+pub(crate) fn unknown_fields<'a>(
     line: &'a [u8],
     known: &[&str],
     n_known: usize,
-) -> Vec<(Text<'a>, &'a RawValue)> {
+) -> Vec<(NameText<'a>, &'a RawValue)> {
     if memchr::memchr_iter(b':', line).count() <= n_known {
         return Vec::new();
     }

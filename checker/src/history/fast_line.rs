@@ -1,87 +1,89 @@
 //! Parses client operation lines in the exact layout of Squall's recorder, bypassing serde.
 
 use super::event::EventType;
-use super::line::{Actor, Json, Line, Text};
+use super::line::{BorrowedEvent, EventValue, NameText, ProcessRef};
 use super::values::ValueId;
-use crate::scanner::{Cursor, Span};
+use crate::scanner::{ByteCursor, ByteSpan};
 
-/// The fields of a [`Line`], with strings as spans into the parsed buffer.
+/// The fields of a [`BorrowedEvent`], with strings as spans into the parsed buffer.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FastLine {
     time_ns: u64,
     pub(super) process: u64,
     value: Option<FastValue>,
     kind: EventType,
-    f: Span,
-    key: Option<Span>,
-    node: Option<Span>,
-    error: Option<Span>,
+    f: ByteSpan,
+    key: Option<ByteSpan>,
+    node: Option<ByteSpan>,
+    error: Option<ByteSpan>,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum FastValue {
     /// An integer or null, which needs no interning.
-    Known(ValueId),
-    Json(Span),
+    Inline(ValueId),
+    Json(ByteSpan),
 }
 
 impl FastLine {
     /// Parses the line at offset `start` and returns it with the offset of the next line. Returns
     /// `None` unless it is a complete client operation in the recorder's layout.
     #[inline]
-    pub(super) fn parse(piece: &[u8], begin: usize) -> Option<(FastLine, usize)> {
-        let mut cursor = Cursor::new(piece, begin);
-        cursor.literal(b"{\"")?;
-        if cursor.literal(b"index\":").is_some() {
-            cursor.number()?;
-            cursor.literal(b",\"")?;
+    pub(super) fn parse(piece: &[u8], start: usize) -> Option<(FastLine, usize)> {
+        let mut cursor = ByteCursor::new(piece, start);
+        cursor.eat(b"{\"")?;
+        if cursor.eat(b"index\":").is_some() {
+            cursor.parse_u64()?;
+            cursor.eat(b",\"")?;
         }
-        cursor.literal(b"time\":")?;
-        let time_ns = cursor.number()?;
-        cursor.literal(b",\"type\":\"")?;
+        cursor.eat(b"time\":")?;
+        let time_ns = cursor.parse_u64()?;
+        cursor.eat(b",\"type\":\"")?;
         let kind = match cursor.peek()? {
-            b'o' => cursor.literal(b"ok\"").map(|()| EventType::Ok)?,
-            b'f' => cursor.literal(b"fail\"").map(|()| EventType::Fail)?,
-            _ if cursor.literal(b"invoke\"").is_some() => EventType::Invoke,
-            _ => cursor.literal(b"info\"").map(|()| EventType::Info)?,
+            b'o' => cursor.eat(b"ok\"").map(|()| EventType::Ok)?,
+            b'f' => cursor.eat(b"fail\"").map(|()| EventType::Fail)?,
+            _ if cursor.eat(b"invoke\"").is_some() => EventType::Invoke,
+            _ => cursor.eat(b"info\"").map(|()| EventType::Info)?,
         };
-        cursor.literal(b",\"process\":")?;
-        let process = cursor.number()?;
-        cursor.literal(b",\"f\":\"")?;
-        let f = cursor.text()?;
+        cursor.eat(b",\"process\":")?;
+        let process = cursor.parse_u64()?;
+        cursor.eat(b",\"f\":\"")?;
+        let f = cursor.parse_str()?;
         let mut line =
             FastLine { time_ns, process, value: None, kind, f, key: None, node: None, error: None };
-        if cursor.literal(b",\"key\":\"").is_some() {
-            line.key = Some(cursor.text()?);
+        if cursor.eat(b",\"key\":\"").is_some() {
+            line.key = Some(cursor.parse_str()?);
         }
-        if cursor.literal(b",\"value\":").is_some() {
-            line.value = Some(value(&mut cursor)?);
+        if cursor.eat(b",\"value\":").is_some() {
+            line.value = Some(parse_value(&mut cursor)?);
         }
-        if cursor.literal(b",\"node\":\"").is_some() {
-            line.node = Some(cursor.text()?);
+        if cursor.eat(b",\"node\":\"").is_some() {
+            line.node = Some(cursor.parse_str()?);
         }
-        if cursor.literal(b",\"error\":").is_some() {
-            line.error = Some(cursor.any_value()?);
+        if cursor.eat(b",\"error\":").is_some() {
+            line.error = Some(cursor.parse_json()?);
         }
-        cursor.literal(b"}\n")?;
-        Some((line, cursor.place()))
+        cursor.eat(b"}\n")?;
+        Some((line, cursor.position()))
     }
 
     /// Resolves the spans to the line that serde would produce. `piece` is the parsed buffer, and
     /// `utf8` is the same buffer if it is known to be valid UTF-8.
     #[inline]
-    pub(super) fn line<'p>(self, piece: &'p [u8], whole: Option<&'p str>) -> Line<'p> {
-        let read = |span: Span| whole.map_or_else(|| span.text(piece), |text| span.of_text(text));
-        let text = |span: Span| Text(read(span).into());
-        Line {
+    pub(super) fn to_line<'p>(self, piece: &'p [u8], utf8: Option<&'p str>) -> BorrowedEvent<'p> {
+        let read = |span: ByteSpan| {
+            utf8.map_or_else(|| span.decode_str(piece), |text| span.slice_str(text))
+        };
+        let text = |span: ByteSpan| NameText(read(span).into());
+        BorrowedEvent {
             time: self.time_ns,
             kind: self.kind,
-            process: Actor::Client(self.process),
+            process: ProcessRef::Client(self.process),
             f: text(self.f),
             key: self.key.map(text),
             value: self.value.map(|value| match value {
-                FastValue::Known(value) => Json::Known(value),
-                FastValue::Json(span) => Json::Text(read(span)),
+                FastValue::Inline(value) => EventValue::Known(value),
+                FastValue::Json(span) => EventValue::Text(read(span)),
             }),
             node: self.node.map(text),
             // An explicit null counts as no error.
@@ -91,17 +93,17 @@ impl FastLine {
 }
 
 #[inline]
-fn value(cursor: &mut Cursor<'_>) -> Option<FastValue> {
-    if cursor.literal(b"null").is_some() {
-        return Some(FastValue::Known(ValueId::NULL));
+fn parse_value(cursor: &mut ByteCursor<'_>) -> Option<FastValue> {
+    if cursor.eat(b"null").is_some() {
+        return Some(FastValue::Inline(ValueId::NULL));
     }
-    let place = cursor.place();
-    if let Some(value) = cursor.integer().and_then(ValueId::of_integer) {
+    let start = cursor.position();
+    if let Some(value) = cursor.parse_inline_int().and_then(ValueId::from_integer) {
         // `1` may be the start of `1.5`.
         if matches!(cursor.peek()?, b',' | b'}') {
-            return Some(FastValue::Known(value));
+            return Some(FastValue::Inline(value));
         }
     }
-    cursor.go_back_to(place);
-    cursor.any_value().map(FastValue::Json)
+    cursor.rewind_to(start);
+    cursor.parse_json().map(FastValue::Json)
 }

@@ -18,32 +18,32 @@ use rustc_hash::FxHashMap;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::line::{Actor, Text};
-use super::names::Names;
+use super::line::{NameText, ProcessRef};
+use super::names::NameTable;
 
 mod fast_event;
 mod lines;
 mod revision;
 
-pub(super) use self::fast_event::FastEvent;
-use self::revision::{Bookmark, Closed, Opened, Revision};
+pub(super) use self::fast_event::FastFeedEvent;
+use self::revision::{BookmarkField, ClosedField, FeedRevision, OpenedField};
 
 /// All change feeds of a history.
 #[derive(Debug, Clone, Default)]
-pub struct Feeds {
+pub struct ChangeFeeds {
     /// All subscriptions, in line order.
-    pub openings: Vec<Opening>,
+    pub openings: Vec<FeedSubscription>,
     /// Interned keys of the events.
-    pub keys: Names,
+    pub keys: NameTable,
     /// Interned event values that are neither integers nor null.
-    texts: Names,
+    texts: NameTable,
     /// Index of each process's latest subscription. Never iterated, as its order is arbitrary.
     latest: FxHashMap<String, usize>,
 }
 
 /// One subscription to a change feed, from the `watch` request until it closes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Opening {
+pub struct FeedSubscription {
     /// Name of the subscribing process.
     pub process: String,
     /// The node that served the subscription, if known.
@@ -51,20 +51,20 @@ pub struct Opening {
     /// Line number at which the subscription starts.
     pub line: u64,
     /// The keys that were subscribed to, or `None` if there is no `watch` line.
-    pub filter: Option<Filter>,
+    pub filter: Option<FeedFilter>,
     /// The requested start revision, or `None` to start with the next change.
     pub from: Option<i64>,
     /// Time in nanoseconds at which the store confirmed the subscription, and its revision then.
     pub opened: Option<(u64, Option<i64>)>,
     /// The delivered events and bookmarks, in arrival order.
-    pub items: Vec<Item>,
+    pub items: Vec<FeedItem>,
     /// How the subscription ended, or `None` if there is no `closed` line.
-    pub closed: Option<End>,
+    pub closed: Option<SubscriptionEnd>,
 }
 
 /// The keys that a subscription covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Filter {
+pub enum FeedFilter {
     /// All keys.
     Everything,
     /// A single key.
@@ -73,20 +73,20 @@ pub enum Filter {
     Prefix(String),
 }
 
-impl Filter {
+impl FeedFilter {
     /// Returns whether the filter covers `key`.
     pub fn allows(&self, key: &str) -> bool {
         match self {
-            Filter::Everything => true,
-            Filter::Key(only) => only == key,
-            Filter::Prefix(prefix) => key.starts_with(prefix.as_str()),
+            FeedFilter::Everything => true,
+            FeedFilter::Key(only) => only == key,
+            FeedFilter::Prefix(prefix) => key.starts_with(prefix.as_str()),
         }
     }
 }
 
 /// When and why a subscription ended.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct End {
+pub struct SubscriptionEnd {
     /// Time at which the subscription closed.
     pub time_ns: u64,
     /// Line number of the `closed` line.
@@ -101,7 +101,7 @@ pub struct End {
 
 /// An event or bookmark that a subscription delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Item {
+pub struct FeedItem {
     /// Time at which the client received the item.
     pub time_ns: u64,
     /// The store's revision for the item, if it has one.
@@ -109,18 +109,18 @@ pub struct Item {
     /// Line number in the history file.
     pub line: u32,
     /// The event's key and value, or that the item is a bookmark.
-    pub what: What,
+    pub what: FeedPayload,
 }
 
 /// The payload of a feed item: a change event or a bookmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum What {
+pub enum FeedPayload {
     /// A change of one key.
     Event {
         /// Index of the key in [`ChangeFeeds::keys`].
         key: u32,
         /// The new value of the key.
-        value: Content,
+        value: FeedValue,
         /// Position of the event in its message, or `None` if message boundaries are unknown.
         place: Option<u32>,
     },
@@ -130,7 +130,7 @@ pub enum What {
 
 /// A value normalised for matching events to writes. `"17"` equals 17, as many stores keep strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Content {
+pub enum FeedValue {
     /// No value: the key was deleted.
     Null,
     /// An integer, or a string that is the canonical form of one.
@@ -139,24 +139,24 @@ pub enum Content {
     Text(u32),
 }
 
-impl Content {
+impl FeedValue {
     /// Placeholder for an event without a value, which matches any change of its key.
-    pub(crate) const UNSTATED: Content = Content::Text(u32::MAX);
+    pub(crate) const UNSTATED: FeedValue = FeedValue::Text(u32::MAX);
 }
 
 /// Normalises JSON text to a feed value. `intern` assigns IDs to values other than null and
 /// integers.
-pub(crate) fn content(json: &str, mut number: impl FnMut(&str) -> u32) -> Content {
+pub(crate) fn parse_feed_value(json: &str, mut intern: impl FnMut(&str) -> u32) -> FeedValue {
     let integer = |text: &str| {
-        let is_plain =
+        let is_canonical =
             text != "-0" && (text == "0" || !text.trim_start_matches('-').starts_with('0'));
-        text.parse::<i64>().ok().filter(|_| is_plain && !text.starts_with('+'))
+        text.parse::<i64>().ok().filter(|_| is_canonical && !text.starts_with('+'))
     };
     if json == "null" {
-        return Content::Null;
+        return FeedValue::Null;
     }
     let text: Cow<'_, str> = match json.as_bytes().first() {
-        Some(b'"') => match serde_json::from_str::<Text<'_>>(json) {
+        Some(b'"') => match serde_json::from_str::<NameText<'_>>(json) {
             Ok(text) => text.0,
             Err(_) => json.into(),
         },
@@ -168,170 +168,188 @@ pub(crate) fn content(json: &str, mut number: impl FnMut(&str) -> u32) -> Conten
         _ => json.into(),
     };
     match integer(&text) {
-        Some(integer) => Content::Integer(integer),
-        None => Content::Text(number(&text)),
+        Some(integer) => FeedValue::Integer(integer),
+        None => FeedValue::Text(intern(&text)),
     }
 }
 
 #[derive(Deserialize)]
-struct Line<'a> {
+struct RawFeedLine<'a> {
     time: u64,
     #[serde(borrow, rename = "type")]
-    kind: Text<'a>,
+    kind: NameText<'a>,
     #[serde(borrow, default)]
-    process: Option<Actor<'a>>,
+    process: Option<ProcessRef<'a>>,
     #[serde(borrow, default)]
-    f: Option<Text<'a>>,
+    f: Option<NameText<'a>>,
     #[serde(borrow, default)]
-    key: Option<Text<'a>>,
+    key: Option<NameText<'a>>,
     #[serde(borrow, default)]
-    prefix: Option<Text<'a>>,
+    prefix: Option<NameText<'a>>,
     #[serde(default)]
-    from: Option<Revision>,
+    from: Option<FeedRevision>,
     #[serde(borrow, default)]
-    node: Option<Text<'a>>,
+    node: Option<NameText<'a>>,
     #[serde(default)]
-    opened: Option<Opened>,
+    opened: Option<OpenedField>,
     #[serde(borrow, default)]
-    event: Option<Change<'a>>,
+    event: Option<RawFeedEvent<'a>>,
     #[serde(borrow, default)]
-    events: Option<Vec<Change<'a>>>,
+    events: Option<Vec<RawFeedEvent<'a>>>,
     #[serde(default)]
-    bookmark: Option<Bookmark>,
+    bookmark: Option<BookmarkField>,
     #[serde(default)]
-    closed: Option<Closed>,
+    closed: Option<ClosedField>,
 }
 
 #[derive(Deserialize)]
-struct Change<'a> {
+struct RawFeedEvent<'a> {
     #[serde(borrow, default)]
-    key: Option<Text<'a>>,
-    #[serde(borrow, default, deserialize_with = "even_if_null")]
+    key: Option<NameText<'a>>,
+    #[serde(borrow, default, deserialize_with = "deserialize_keeping_null")]
     value: Option<&'a RawValue>,
     #[serde(default)]
-    revision: Option<Revision>,
+    revision: Option<FeedRevision>,
 }
 
 /// Deserialises null as `Some`, because null means a delete and a missing value does not.
-fn even_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
-    <&RawValue>::deserialize(from).map(Some)
+fn deserialize_keeping_null<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(Some)
 }
 
 /// Cheaply tests whether `text` may be a feed line. Has false positives but no false negatives.
-fn may_be_feed(text: &[u8]) -> bool {
+fn may_be_feed_line(text: &[u8]) -> bool {
     memchr::memmem::find(text, b"\"feed\"").is_some()
 }
 
 /// Returns whether `text` is a JSON object whose `type` is `feed`.
-pub(crate) fn is_feed(text: &[u8]) -> bool {
+pub(crate) fn is_feed_line(text: &[u8]) -> bool {
     #[derive(Deserialize)]
-    struct Kind<'a> {
+    struct TypeOnlyLine<'a> {
         #[serde(borrow, rename = "type")]
-        kind: Text<'a>,
+        kind: NameText<'a>,
     }
-    may_be_feed(text)
-        && serde_json::from_slice::<Kind<'_>>(text).is_ok_and(|line| line.kind.as_str() == "feed")
+    may_be_feed_line(text)
+        && serde_json::from_slice::<TypeOnlyLine<'_>>(text)
+            .is_ok_and(|line| line.kind.as_str() == "feed")
 }
 
-impl Feeds {
+impl ChangeFeeds {
     /// Adds `text` if it is a feed line, and returns whether it is one.
     ///
     /// # Errors
     /// If it is a malformed feed line.
-    pub(crate) fn take(&mut self, text: &[u8], number: u64) -> Result<bool, serde_json::Error> {
-        if !may_be_feed(text) {
+    pub(crate) fn try_add_line(
+        &mut self,
+        text: &[u8],
+        line_number: u64,
+    ) -> Result<bool, serde_json::Error> {
+        if !may_be_feed_line(text) {
             return Ok(false);
         }
-        let line = match serde_json::from_slice::<Line<'_>>(text) {
+        let line = match serde_json::from_slice::<RawFeedLine<'_>>(text) {
             Ok(line) if line.kind.as_str() == "feed" => line,
-            Err(error) if is_feed(text) => return Err(error),
+            Err(error) if is_feed_line(text) => return Err(error),
             Ok(_) | Err(_) => return Ok(false),
         };
         let process = match &line.process {
-            Some(Actor::Client(process)) => Cow::Owned(process.to_string()),
-            Some(Actor::Named(name)) => Cow::Borrowed(name.as_ref()),
+            Some(ProcessRef::Client(process)) => Cow::Owned(process.to_string()),
+            Some(ProcessRef::Named(name)) => Cow::Borrowed(name.as_ref()),
             None => Cow::Borrowed("0"),
         };
         if line.f.is_some() {
-            let owned = |text: &Text<'_>| text.as_str().to_owned();
+            let owned = |text: &NameText<'_>| text.as_str().to_owned();
             let filter = match (&line.key, &line.prefix) {
-                (Some(key), _) => Filter::Key(owned(key)),
-                (None, Some(prefix)) => Filter::Prefix(owned(prefix)),
-                (None, None) => Filter::Everything,
+                (Some(key), _) => FeedFilter::Key(owned(key)),
+                (None, Some(prefix)) => FeedFilter::Prefix(owned(prefix)),
+                (None, None) => FeedFilter::Everything,
             };
-            self.open(&process, number, Some(filter));
-            let opening = self.openings.last_mut().expect("it was just added");
-            opening.from = line.from.map(|from| from.0);
-            opening.node = line.node.as_ref().map(owned);
+            self.start_subscription(&process, line_number, Some(filter));
+            let subscription = self.openings.last_mut().expect("it was just added");
+            subscription.from = line.from.map(|from| from.0);
+            subscription.node = line.node.as_ref().map(owned);
         }
-        let place = self.current_opening(&process, number);
+        let index = self.current_subscription(&process, line_number);
         if let Some(opened) = line.opened {
-            self.openings[place].opened = Some((line.time, opened.revision));
+            self.openings[index].opened = Some((line.time, opened.revision));
         }
         if let Some(event) = &line.event {
-            self.event(place, (line.time, number), event, None);
+            self.push_event(index, (line.time, line_number), event, None);
         }
-        for (among, event) in line.events.iter().flatten().enumerate() {
-            self.event(place, (line.time, number), event, u32::try_from(among).ok());
+        for (position, event) in line.events.iter().flatten().enumerate() {
+            self.push_event(index, (line.time, line_number), event, u32::try_from(position).ok());
         }
-        let items = &mut self.openings[place].items;
+        let items = &mut self.openings[index].items;
         if let Some(bookmark) = line.bookmark {
-            let (revision, line_number) = (Some(bookmark.revision), short(number));
-            let what = What::Bookmark;
-            items.push(Item { time_ns: line.time, revision, line: line_number, what });
+            let (revision, item_line) = (Some(bookmark.revision), clamp_line(line_number));
+            let what = FeedPayload::Bookmark;
+            items.push(FeedItem { time_ns: line.time, revision, line: item_line, what });
         }
         if let Some(closed) = line.closed {
-            let Closed { why, compacted, waited_ms } = closed;
-            let end = End { time_ns: line.time, line: number, why, compacted, waited_ms };
-            self.openings[place].closed = Some(end);
+            let ClosedField { why, compacted, waited_ms } = closed;
+            let end = SubscriptionEnd {
+                time_ns: line.time,
+                line: line_number,
+                why,
+                compacted,
+                waited_ms,
+            };
+            self.openings[index].closed = Some(end);
         }
         Ok(true)
     }
 
     /// Returns the index of the open subscription of `process`, starting one if there is none.
     #[inline]
-    fn current_opening(&mut self, process: &str, line: u64) -> usize {
+    fn current_subscription(&mut self, process: &str, line: u64) -> usize {
         match self.latest.get(process) {
-            Some(&place) if self.openings[place].closed.is_none() => place,
+            Some(&index) if self.openings[index].closed.is_none() => index,
             // Without a `watch` line, the filter is unknown.
-            _ => self.open(process, line, None),
+            _ => self.start_subscription(process, line, None),
         }
     }
 
     /// Converts JSON text to a feed value, interning it if needed.
-    fn intern(&mut self, json: &str) -> Content {
-        content(json, |text| self.texts.intern(text) as u32)
+    fn intern(&mut self, json: &str) -> FeedValue {
+        parse_feed_value(json, |text| self.texts.intern(text) as u32)
     }
 
     /// Rewrites all event values. `replacement` returns the new JSON text, or `None` for no value.
     pub(crate) fn replace_values(&mut self, replacement: impl Fn(&str) -> Option<String>) {
-        let mut replaced: FxHashMap<Content, Content> = FxHashMap::default();
-        let mut openings = std::mem::take(&mut self.openings);
-        for item in openings.iter_mut().flat_map(|opening| &mut opening.items) {
-            if let What::Event { value, .. } = &mut item.what {
+        let mut replaced: FxHashMap<FeedValue, FeedValue> = FxHashMap::default();
+        let mut subscriptions = std::mem::take(&mut self.openings);
+        for item in subscriptions.iter_mut().flat_map(|subscription| &mut subscription.items) {
+            if let FeedPayload::Event { value, .. } = &mut item.what {
                 *value = *replaced.entry(*value).or_insert_with(|| {
-                    let Some(json) = self.json(*value) else { return *value };
-                    replacement(&json).map_or(Content::UNSTATED, |json| self.intern(&json))
+                    let Some(json) = self.value_json(*value) else { return *value };
+                    replacement(&json).map_or(FeedValue::UNSTATED, |json| self.intern(&json))
                 });
             }
         }
-        self.openings = openings;
+        self.openings = subscriptions;
     }
 
     /// Returns `value` as JSON text, or `None` for a delete or an event without a value.
-    pub(crate) fn json(&self, value: Content) -> Option<String> {
-        if [Content::Null, Content::UNSTATED].contains(&value) {
+    pub(crate) fn value_json(&self, value: FeedValue) -> Option<String> {
+        if [FeedValue::Null, FeedValue::UNSTATED].contains(&value) {
             return None;
         }
-        let text = self.shown(value);
+        let text = self.display_value(value);
         let is_json = text != "null" && serde_json::from_str::<&RawValue>(&text).is_ok();
         let is_bare = is_json && text.trim() == text && !text.starts_with('"');
         Some(if is_bare { text.into_owned() } else { serde_json::Value::from(text).to_string() })
     }
 
-    fn open(&mut self, process: &str, line: u64, filter: Option<Filter>) -> usize {
-        let place = self.openings.len();
-        self.openings.push(Opening {
+    fn start_subscription(
+        &mut self,
+        process: &str,
+        line: u64,
+        filter: Option<FeedFilter>,
+    ) -> usize {
+        let index = self.openings.len();
+        self.openings.push(FeedSubscription {
             process: process.to_owned(),
             node: None,
             line,
@@ -341,27 +359,32 @@ impl Feeds {
             items: Vec::new(),
             closed: None,
         });
-        self.latest.insert(process.to_owned(), place);
-        place
+        self.latest.insert(process.to_owned(), index);
+        index
     }
 
-    fn event(
+    fn push_event(
         &mut self,
-        opening: usize,
+        subscription: usize,
         (time_ns, line): (u64, u64),
-        event: &Change<'_>,
-        place: Option<u32>,
+        event: &RawFeedEvent<'_>,
+        position: Option<u32>,
     ) {
-        let key = self.keys.intern(event.key.as_ref().map_or("", Text::as_str)) as u32;
-        let value = event.value.map_or(Content::UNSTATED, |value| self.intern(value.get()));
-        let what = What::Event { key, value, place };
+        let key = self.keys.intern(event.key.as_ref().map_or("", NameText::as_str)) as u32;
+        let value = event.value.map_or(FeedValue::UNSTATED, |value| self.intern(value.get()));
+        let what = FeedPayload::Event { key, value, place: position };
         let revision = event.revision.map(|revision| revision.0);
-        self.openings[opening].items.push(Item { time_ns, revision, line: short(line), what });
+        self.openings[subscription].items.push(FeedItem {
+            time_ns,
+            revision,
+            line: clamp_line(line),
+            what,
+        });
     }
 
     /// Returns the interned ID of `text`, if some event has this value.
-    pub(crate) fn text_number(&self, text: &str) -> Option<u32> {
-        self.texts.find(text).map(|place| place as u32)
+    pub(crate) fn find_text_id(&self, text: &str) -> Option<u32> {
+        self.texts.find(text).map(|index| index as u32)
     }
 
     /// Returns the event values that are neither integers nor null.
@@ -375,27 +398,34 @@ impl Feeds {
     }
 
     /// Formats an event value for display.
-    pub fn shown(&self, value: Content) -> Cow<'_, str> {
+    pub fn display_value(&self, value: FeedValue) -> Cow<'_, str> {
         match value {
-            Content::Null => "null".into(),
-            Content::Integer(integer) => integer.to_string().into(),
-            Content::Text(place) => self.texts.get(place as usize).unwrap_or_default().into(),
+            FeedValue::Null => "null".into(),
+            FeedValue::Integer(integer) => integer.to_string().into(),
+            FeedValue::Text(id) => self.texts.get(id as usize).unwrap_or_default().into(),
         }
     }
 
     /// Returns the total number of delivered events, not counting bookmarks.
     pub fn event_count(&self) -> usize {
-        let of = |opening: &Opening| {
-            opening.items.iter().filter(|item| item.what != What::Bookmark).count()
+        let count_events = |subscription: &FeedSubscription| {
+            subscription.items.iter().filter(|item| item.what != FeedPayload::Bookmark).count()
         };
-        self.openings.iter().map(of).sum()
+        self.openings.iter().map(count_events).sum()
     }
 }
 
 /// Clamps a line number to `u32`. That is harmless, as item lines are only used in messages.
-fn short(line: u64) -> u32 {
+fn clamp_line(line: u64) -> u32 {
     u32::try_from(line).unwrap_or(u32::MAX)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ChangeFeeds as Feeds, FeedFilter as Filter, FeedItem as Item, FeedPayload as What,
+    FeedSubscription as Opening, FeedValue as Content, SubscriptionEnd as End,
+};
 
 #[cfg(test)]
 mod tests {
@@ -403,18 +433,18 @@ mod tests {
 
     #[test]
     fn a_number_is_the_same_as_its_text() {
-        let of = |json: &str| content(json, |_| 9);
-        assert_eq!(of("17"), Content::Integer(17));
-        assert_eq!(of("\"17\""), Content::Integer(17));
-        assert_eq!(of("null"), Content::Null);
+        let parse = |json: &str| parse_feed_value(json, |_| 9);
+        assert_eq!(parse("17"), FeedValue::Integer(17));
+        assert_eq!(parse("\"17\""), FeedValue::Integer(17));
+        assert_eq!(parse("null"), FeedValue::Null);
         for other in ["\"017\"", "\"null\"", "1.5", "\"-0\"", "\"+3\"", "{\"a\": 1}"] {
-            assert_eq!(of(other), Content::Text(9), "{other}");
+            assert_eq!(parse(other), FeedValue::Text(9), "{other}");
         }
     }
 
     #[test]
-    fn a_feed_is_read_from_its_opening_to_its_end() {
-        let mut feeds = Feeds::default();
+    fn reads_a_subscription_from_watch_to_close() {
+        let mut feeds = ChangeFeeds::default();
         for (line, number) in [
             r#"{"time":1,"type":"feed","process":3,"f":"watch","prefix":"k","from":"12","node":"n2"}"#,
             r#"{"time":2,"type":"feed","process":3,"opened":{"revision":14}}"#,
@@ -426,11 +456,11 @@ mod tests {
         .into_iter()
         .zip(1..)
         {
-            assert!(is_feed(line.as_bytes()));
-            feeds.take(line.as_bytes(), number).expect("it is a line of a feed");
+            assert!(is_feed_line(line.as_bytes()));
+            feeds.try_add_line(line.as_bytes(), number).expect("it is a line of a feed");
         }
         let [first, second] = &feeds.openings[..] else { panic!("{feeds:?}") };
-        assert_eq!(first.filter, Some(Filter::Prefix("k".into())));
+        assert_eq!(first.filter, Some(FeedFilter::Prefix("k".into())));
         assert_eq!((first.from, first.opened), (Some(12), Some((2, Some(14)))));
         let revisions: Vec<_> = first.items.iter().map(|item| item.revision).collect();
         assert_eq!(revisions, [Some(12), Some(13), Some(20)]);

@@ -1,6 +1,6 @@
 //! One event line of a client operation, borrowed from the file's bytes.
 //!
-//! [`Event`](super::event::Event) is the owned form with all fields. It costs ten allocations,
+//! [`HistoryEvent`](super::event::HistoryEvent) is the owned form with all fields. It costs ten allocations,
 //! whereas this form costs none.
 
 use std::borrow::Cow;
@@ -11,29 +11,29 @@ use serde::de::{Deserializer, Error, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::event::{Event, EventType, Process};
+use super::event::{EventProcess, EventType, HistoryEvent};
 use super::operation::MISMATCH;
 use super::values::ValueId;
-use super::vocabulary::Term;
+use super::vocabulary::VocabularyTerm;
 
 /// The fields of an event line that the checker needs. Other fields are skipped.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Line<'a> {
+pub(crate) struct BorrowedEvent<'a> {
     pub(crate) time: u64,
     #[serde(rename = "type")]
     pub(crate) kind: EventType,
     #[serde(borrow)]
-    pub(crate) process: Actor<'a>,
+    pub(crate) process: ProcessRef<'a>,
     /// May be missing, since transactions are recognised by their value.
     #[serde(borrow, default = "unnamed")]
-    pub(crate) f: Text<'a>,
+    pub(crate) f: NameText<'a>,
     #[serde(borrow, default)]
-    pub(crate) key: Option<Text<'a>>,
+    pub(crate) key: Option<NameText<'a>>,
     /// `None` only if the field is missing; an explicit `null` is a value.
     #[serde(borrow, default, deserialize_with = "present")]
-    pub(crate) value: Option<Json<'a>>,
+    pub(crate) value: Option<EventValue<'a>>,
     #[serde(borrow, default)]
-    pub(crate) node: Option<Text<'a>>,
+    pub(crate) node: Option<NameText<'a>>,
     /// The error as JSON text; `None` if it is missing or null.
     #[serde(borrow, default, deserialize_with = "error_text")]
     pub(crate) error: Option<&'a str>,
@@ -46,26 +46,26 @@ pub(crate) const EVENT_FIELDS: [&str; 9] =
 /// Function name for an operation without an `f` field.
 pub(crate) const UNNAMED: &str = "nil";
 
-fn unnamed() -> Text<'static> {
-    Text(UNNAMED.into())
+fn unnamed() -> NameText<'static> {
+    NameText(UNNAMED.into())
 }
 
-impl Line<'_> {
+impl BorrowedEvent<'_> {
     /// Converts the line to a non-client event, for an `info` whose process has no pending
     /// operation.
-    pub(crate) fn mark(&self, process: u64) -> Event {
+    pub(crate) fn to_mark(&self, process: u64) -> HistoryEvent {
         let value = |json: &str| serde_json::from_str(json).unwrap_or_default();
-        let name = |text: &Text<'_>| text.as_str().to_owned();
-        Event {
+        let name = |text: &NameText<'_>| text.as_str().to_owned();
+        HistoryEvent {
             index: 0,
             time: self.time,
             kind: self.kind,
-            process: Process::Client(process),
+            process: EventProcess::Client(process),
             f: name(&self.f),
             key: self.key.as_ref().map(name),
             value: match self.value {
-                Some(Json::Text(json)) => value(json),
-                Some(Json::Known(known)) => known.integer().map_or(Value::Null, Value::from),
+                Some(EventValue::Text(json)) => value(json),
+                Some(EventValue::Known(known)) => known.integer().map_or(Value::Null, Value::from),
                 None => Value::Null,
             },
             node: self.node.as_ref().map(name),
@@ -77,7 +77,7 @@ impl Line<'_> {
 
 /// The value of an event line, as text or already converted to an ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Json<'a> {
+pub(crate) enum EventValue<'a> {
     /// Valid JSON text, as in the file.
     Text(&'a str),
     /// A value that already has an ID, such as an integer or null.
@@ -85,8 +85,10 @@ pub(crate) enum Json<'a> {
 }
 
 /// Deserialises a field so that an explicit `null` is a value, unlike a missing field.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Json<'de>>, D::Error> {
-    <&RawValue>::deserialize(deserializer).map(|json| Some(Json::Text(json.get())))
+fn present<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<EventValue<'de>>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(|json| Some(EventValue::Text(json.get())))
 }
 
 fn error_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de str>, D::Error> {
@@ -95,117 +97,118 @@ fn error_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de 
 
 /// Deserialises a name, given as a string or an integer, into an owned string.
 pub(super) fn name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    Text::deserialize(deserializer).map(|text| text.0.into_owned())
+    NameText::deserialize(deserializer).map(|text| text.0.into_owned())
 }
 
 /// Deserialises an optional name, given as a string, an integer or null.
 pub(super) fn optional_name<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<String>, D::Error> {
-    Ok(Option::<Text<'_>>::deserialize(deserializer)?.map(|text| text.0.into_owned()))
+    Ok(Option::<NameText<'_>>::deserialize(deserializer)?.map(|text| text.0.into_owned()))
 }
 
 /// The `process` field of an event: a number or a name.
 #[derive(Debug)]
-pub(crate) enum Actor<'a> {
+pub(crate) enum ProcessRef<'a> {
     Client(u64),
     Named(Cow<'a, str>),
 }
 
 /// A name given as a string or as an integer, since other tools often number their keys.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Text<'a>(pub(crate) Cow<'a, str>);
+pub(crate) struct NameText<'a>(pub(crate) Cow<'a, str>);
 
-impl Text<'_> {
+impl NameText<'_> {
     #[inline]
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Actor<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for ProcessRef<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct ActorVisitor;
-        impl<'de> Visitor<'de> for ActorVisitor {
-            type Value = Actor<'de>;
+        struct ProcessRefVisitor;
+        impl<'de> Visitor<'de> for ProcessRefVisitor {
+            type Value = ProcessRef<'de>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a process number or a name")
             }
             fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
-                Ok(Actor::Client(number))
+                Ok(ProcessRef::Client(number))
             }
             fn visit_borrowed_str<E: Error>(self, name: &'de str) -> Result<Self::Value, E> {
-                Ok(Actor::Named(name.into()))
+                Ok(ProcessRef::Named(name.into()))
             }
             fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
-                Ok(Actor::Named(name.to_owned().into()))
+                Ok(ProcessRef::Named(name.to_owned().into()))
             }
         }
-        deserializer.deserialize_any(ActorVisitor)
+        deserializer.deserialize_any(ProcessRefVisitor)
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for NameText<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct TextVisitor;
-        impl<'de> Visitor<'de> for TextVisitor {
-            type Value = Text<'de>;
+        struct NameTextVisitor;
+        impl<'de> Visitor<'de> for NameTextVisitor {
+            type Value = NameText<'de>;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a string or an integer")
             }
             fn visit_u64<E: Error>(self, number: u64) -> Result<Self::Value, E> {
-                Ok(Text(number.to_string().into()))
+                Ok(NameText(number.to_string().into()))
             }
             fn visit_i64<E: Error>(self, number: i64) -> Result<Self::Value, E> {
-                Ok(Text(number.to_string().into()))
+                Ok(NameText(number.to_string().into()))
             }
             fn visit_borrowed_str<E: Error>(self, text: &'de str) -> Result<Self::Value, E> {
-                Ok(Text(text.into()))
+                Ok(NameText(text.into()))
             }
             fn visit_str<E: Error>(self, text: &str) -> Result<Self::Value, E> {
-                Ok(Text(text.to_owned().into()))
+                Ok(NameText(text.to_owned().into()))
             }
         }
-        deserializer.deserialize_any(TextVisitor)
+        deserializer.deserialize_any(NameTextVisitor)
     }
 }
 
 /// The parts of an `error` field that affect checking, as in `{"kind": "mismatch", "seen": 5}`.
 #[derive(Debug, Default)]
-pub(crate) struct ErrorNote<'a> {
+pub(crate) struct ParsedError<'a> {
     pub(crate) kind: Option<Cow<'a, str>>,
-    pub(crate) seen: Option<Json<'a>>,
+    pub(crate) seen: Option<EventValue<'a>>,
 }
 
-impl<'a> ErrorNote<'a> {
+impl<'a> ParsedError<'a> {
     /// Parses the JSON text of an `error` field. A bare string is taken as the kind.
-    pub(crate) fn of(error: &'a str) -> ErrorNote<'a> {
+    pub(crate) fn parse(error: &'a str) -> ParsedError<'a> {
         #[derive(Deserialize)]
-        struct Fields<'a> {
+        struct ErrorObject<'a> {
             #[serde(borrow, default)]
-            kind: Option<Text<'a>>,
+            kind: Option<NameText<'a>>,
             #[serde(borrow, default, alias = "Code")]
             code: Option<&'a RawValue>,
             #[serde(borrow, default, deserialize_with = "present")]
-            seen: Option<Json<'a>>,
+            seen: Option<EventValue<'a>>,
         }
         if error.starts_with('{')
-            && let Ok(Fields { kind, code, seen }) = serde_json::from_str(error)
+            && let Ok(ErrorObject { kind, code, seen }) = serde_json::from_str(error)
         {
             // Object store SDKs put the kind in `code`.
-            let code = code.and_then(|code| serde_json::from_str::<Text<'_>>(code.get()).ok());
-            let kind = kind.or(code.filter(|code| Term::from_answer(code.as_str()).is_some()));
-            return ErrorNote { kind: kind.map(|kind| kind.0), seen };
+            let code = code.and_then(|code| serde_json::from_str::<NameText<'_>>(code.get()).ok());
+            let kind =
+                kind.or(code.filter(|code| VocabularyTerm::from_response(code.as_str()).is_some()));
+            return ParsedError { kind: kind.map(|kind| kind.0), seen };
         }
         // Jepsen writes `["mismatch", 5]` and `["timeout", "details"]`.
         let items = serde_json::from_str::<Vec<&RawValue>>(error).unwrap_or_default();
         let kind = items.first().map_or(error, |first| first.get());
-        let kind = serde_json::from_str::<Text<'_>>(kind).ok().map(|text| text.0);
+        let kind = serde_json::from_str::<NameText<'_>>(kind).ok().map(|text| text.0);
         let kind = kind.map(|kind| match kind.strip_prefix(':') {
             Some(keyword) => keyword.to_owned().into(),
             None => kind,
         });
         let is_mismatch = kind.as_deref() == Some(MISMATCH) && items.len() == 2;
-        ErrorNote { kind, seen: is_mismatch.then(|| Json::Text(items[1].get())) }
+        ParsedError { kind, seen: is_mismatch.then(|| EventValue::Text(items[1].get())) }
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 #[non_exhaustive]
-pub enum Logged {
+pub enum LogMatch {
     /// A line that no node is allowed to log.
     LoggedNever {
         /// Name of the node that logged the line.
@@ -38,7 +38,11 @@ pub enum Logged {
     },
 }
 
-impl Logged {
+impl LogMatch {
     /// The `f` value of each variant.
-    pub const NAMES: &'static [&'static str] = <Logged as strum::VariantNames>::VARIANTS;
+    pub const NAMES: &'static [&'static str] = <LogMatch as strum::VariantNames>::VARIANTS;
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::LogMatch as Logged;

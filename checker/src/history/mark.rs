@@ -12,7 +12,7 @@ use serde_json::Value;
 
 /// The first line of a history that Squall recorded. Files from other tools need none.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Header {
+pub struct HistoryHeader {
     /// Format version, 1.
     pub squall_history: u32,
     /// Name of the run.
@@ -23,7 +23,7 @@ pub struct Header {
     pub seed: u64,
     /// The clock that the `time` fields were read from.
     #[serde(default)]
-    pub clock: Clock,
+    pub clock: HistoryClock,
     /// The requested fault kinds. Each must take effect at least once.
     #[serde(default)]
     pub requested: Vec<String>,
@@ -51,16 +51,16 @@ pub struct Header {
     pub extra: serde_json::Map<String, Value>,
 }
 
-impl Header {
+impl HistoryHeader {
     /// Returns whether the header describes a Squall run. A header that names neither nodes nor
     /// faults only declares the clock of an external history.
-    pub fn is_of_run(&self) -> bool {
+    pub fn describes_run(&self) -> bool {
         !self.nodes.is_empty() || !self.requested.is_empty()
     }
 
     /// Returns whether Squall recorded this history.
     pub(crate) fn is_recorded(&self) -> bool {
-        self.is_of_run() || !self.run.is_empty()
+        self.describes_run() || !self.run.is_empty()
     }
 }
 
@@ -102,7 +102,7 @@ pub const UNMOVED_DEADLINE: &str = "unmoved-deadline";
 
 /// Describes the clock that a history's timestamps were read from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clock {
+pub struct HistoryClock {
     /// The type of clock, such as `monotonic`.
     pub kind: String,
     /// The clock's reading at history time 0, in nanoseconds.
@@ -112,9 +112,9 @@ pub struct Clock {
     pub error_ns: u64,
 }
 
-impl Default for Clock {
+impl Default for HistoryClock {
     fn default() -> Self {
-        Clock { kind: "monotonic".into(), origin_ns: 0, error_ns: 0 }
+        HistoryClock { kind: "monotonic".into(), origin_ns: 0, error_ns: 0 }
     }
 }
 
@@ -125,7 +125,7 @@ pub struct FaultStage {
     /// Number of the injection within the run's schedule.
     pub id: u64,
     /// The stage that the injection has reached.
-    pub stage: Stage,
+    pub stage: InjectionStage,
     /// The fault as requested by the plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asked: Option<Value>,
@@ -144,7 +144,7 @@ pub struct FaultStage {
 /// The stages of a fault injection. The fault is active at most from `Asked` to `Healed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Stage {
+pub enum InjectionStage {
     /// The nemesis starts to inject the fault.
     Asked,
     /// The injection mechanism reports that the fault is active.
@@ -163,7 +163,7 @@ pub enum Stage {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, strum::VariantNames)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-pub enum Finding {
+pub enum HarnessFinding {
     /// The run enters a phase: `warm-up`, `storm`, `recovery`, `final`.
     Phase {
         /// The phase's name.
@@ -280,9 +280,9 @@ pub enum Finding {
     },
 }
 
-impl Finding {
+impl HarnessFinding {
     /// The `f` value of each variant, in declaration order.
-    pub const NAMES: &'static [&'static str] = <Finding as strum::VariantNames>::VARIANTS;
+    pub const NAMES: &'static [&'static str] = <HarnessFinding as strum::VariantNames>::VARIANTS;
 }
 
 /// The reason why a recording ended.
@@ -298,3 +298,10 @@ pub enum EndReason {
     /// The harness failed and could not continue.
     HarnessError,
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    HarnessFinding as Finding, HistoryClock as Clock, HistoryHeader as Header,
+    InjectionStage as Stage,
+};

@@ -22,14 +22,14 @@ use serde::Deserialize;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 use serde_json::{Value, json};
 
-use self::event::{Event, EventType, Process};
-use self::feeds::Feeds;
-use self::logged::Logged;
-use self::mark::{FaultStage, Finding, Header, Stage};
-use self::moments::Moments;
-use self::names::Names;
-use self::operation::{Function, Operation};
-use self::pairing::ACTORS;
+use self::event::{EventProcess, EventType, HistoryEvent};
+use self::feeds::ChangeFeeds;
+use self::logged::LogMatch;
+use self::mark::{FaultStage, HarnessFinding, HistoryHeader, InjectionStage};
+use self::names::NameTable;
+use self::operation::{OpFunction, Operation};
+use self::pairing::NON_CLIENT_PROCESSES;
+use self::time_mapping::TimeMapping;
 use self::values::{ValueId, ValueTable};
 
 pub(crate) mod annotations;
@@ -47,7 +47,6 @@ pub(crate) mod line;
 pub mod logged;
 pub mod mark;
 pub(crate) mod micro_operations;
-pub mod moments;
 pub mod names;
 pub mod operation;
 pub(crate) mod pairing;
@@ -57,6 +56,7 @@ pub mod read;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+pub mod time_mapping;
 pub(crate) mod value_text;
 pub mod values;
 pub(crate) mod vocabulary;
@@ -69,33 +69,33 @@ pub use crate::formats;
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// The header line, if the file has one.
-    pub header: Option<Header>,
+    pub header: Option<HistoryHeader>,
     /// The client operations, in the line order of their invocations.
     pub operations: Vec<Operation>,
     /// The non-client events, such as nemesis actions, in file order.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<NonClientEvent>,
     /// The recorded change feeds.
-    pub feeds: Feeds,
+    pub feeds: ChangeFeeds,
     /// Interned names of the keys that operations use.
-    pub keys: Names,
+    pub keys: NameTable,
     /// Names of functions other than read, write and cas.
-    pub functions: Names,
+    pub functions: NameTable,
     /// Interned names of the nodes that operations were sent to.
-    pub nodes: Names,
+    pub nodes: NameTable,
     /// Interned error kinds of completions, such as `timeout`.
-    pub error_kinds: Names,
+    pub error_kinds: NameTable,
     /// Interned values, other than small integers.
     pub values: ValueTable,
     /// Number of lines in the file, including a truncated last line.
     pub lines: u64,
     /// The last line, if it is truncated. Its content is not part of the history.
-    pub cut_line: Option<CutLine>,
+    pub cut_line: Option<TruncatedLine>,
     /// Original names of the processes that the file identifies by name, by assigned number.
     pub process_names: BTreeMap<u64, Arc<str>>,
     /// Mapping between the operations' times and the timestamps in the file.
-    pub moments: Moments,
+    pub moments: TimeMapping,
     /// Operations whose effect cannot be determined from the file.
-    pub doubts: Vec<Doubt>,
+    pub doubts: Vec<AmbiguousOperation>,
     /// Initial register value as JSON text, if it is not null. In the operations' values, null then
     /// represents this initial value.
     pub initial: Option<Arc<str>>,
@@ -103,7 +103,7 @@ pub struct History {
 
 /// An operation with two possible meanings. Whatever it touches is never reported as valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Doubt {
+pub struct AmbiguousOperation {
     /// Index of the operation in [`History::operations`].
     pub place: usize,
     /// Explanation that names the line, in lower case and without a full stop.
@@ -112,7 +112,7 @@ pub struct Doubt {
 
 /// A last line whose JSON is incomplete, because the recording was cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CutLine {
+pub struct TruncatedLine {
     /// Line number, counted from 1.
     pub line: u64,
     /// Number of bytes of the line that are present.
@@ -122,33 +122,33 @@ pub struct CutLine {
 /// A history line that is not a client operation: a nemesis action, a harness finding, or an event
 /// of an external tool.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Mark {
+pub struct NonClientEvent {
     /// Line number in the file, counted from 1.
     pub line: u64,
     /// The parsed line, with all its fields.
-    pub event: Event,
+    pub event: HistoryEvent,
 }
 
-impl Mark {
+impl NonClientEvent {
     /// Returns the fault stage, if this is a nemesis event in Squall's format.
     pub fn fault_stage(&self) -> Option<FaultStage> {
-        if !self.is_by("nemesis") {
+        if !self.has_actor("nemesis") {
             return None;
         }
         serde_json::from_value(self.event.value.clone()).ok()
     }
 
     /// Returns the finding, if this is a harness event in Squall's format.
-    pub fn finding(&self) -> Option<Finding> {
-        if !self.is_by("harness") {
+    pub fn finding(&self) -> Option<HarnessFinding> {
+        if !self.has_actor("harness") {
             return None;
         }
         serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
     }
 
     /// Returns the node log line that this harness event reports, if it reports one.
-    pub fn logged(&self) -> Option<Logged> {
-        if !self.is_by("harness") || !Logged::NAMES.contains(&self.event.f.as_str()) {
+    pub fn log_match(&self) -> Option<LogMatch> {
+        if !self.has_actor("harness") || !LogMatch::NAMES.contains(&self.event.f.as_str()) {
             return None;
         }
         serde_json::from_value(json!({ "f": self.event.f, "value": self.event.value })).ok()
@@ -160,17 +160,17 @@ impl Mark {
     /// name.
     pub fn is_unreadable(&self, kinds: &[String]) -> bool {
         let is_damaged = |known: &&str| differ_in_one_byte(&self.event.f, known);
-        if self.is_by("harness") {
-            let mut known = Finding::NAMES.iter().chain(Logged::NAMES);
+        if self.has_actor("harness") {
+            let mut known = HarnessFinding::NAMES.iter().chain(LogMatch::NAMES);
             let is_known = known.any(|known| *known == self.event.f || is_damaged(known));
-            return is_known && self.finding().is_none() && self.logged().is_none();
+            return is_known && self.finding().is_none() && self.log_match().is_none();
         }
-        if let Process::Named(name) = &self.event.process
-            && ACTORS.iter().any(|actor| differ_in_one_byte(name, actor))
+        if let EventProcess::Named(name) = &self.event.process
+            && NON_CLIENT_PROCESSES.iter().any(|actor| differ_in_one_byte(name, actor))
         {
             return true;
         }
-        if !self.is_by("nemesis") {
+        if !self.has_actor("nemesis") {
             return false;
         }
         if self.fault_stage().is_some() {
@@ -178,7 +178,7 @@ impl Mark {
         }
         match self.event.value.get("stage") {
             Some(Value::String(stage)) => {
-                Stage::deserialize(StrDeserializer::<ValueError>::new(stage)).is_ok()
+                InjectionStage::deserialize(StrDeserializer::<ValueError>::new(stage)).is_ok()
             }
             Some(_) => true,
             None => kinds.contains(&self.event.f),
@@ -187,38 +187,43 @@ impl Mark {
 
     /// Returns whether this is an invocation or completion by a named process other than Squall's
     /// nemesis or harness.
-    pub fn is_operation_of_stranger(&self) -> bool {
-        self.event.kind != EventType::Info && !self.is_by("nemesis") && !self.is_by("harness")
+    pub fn is_external_operation(&self) -> bool {
+        self.event.kind != EventType::Info
+            && !self.has_actor("nemesis")
+            && !self.has_actor("harness")
     }
 
-    fn is_by(&self, actor: &str) -> bool {
-        matches!(&self.event.process, Process::Named(name) if name == actor)
+    fn has_actor(&self, actor: &str) -> bool {
+        matches!(&self.event.process, EventProcess::Named(name) if name == actor)
     }
 }
 
 /// Returns whether the two strings differ by exactly one changed, inserted or deleted byte.
 fn differ_in_one_byte(one: &str, other: &str) -> bool {
     let (one, other) = (one.as_bytes(), other.as_bytes());
-    let same = |pairs: &mut dyn Iterator<Item = (&u8, &u8)>| {
+    let count_equal = |pairs: &mut dyn Iterator<Item = (&u8, &u8)>| {
         pairs.take_while(|(one, other)| one == other).count()
     };
-    let begin = same(&mut one.iter().zip(other));
-    let end = same(&mut one.iter().rev().zip(other.iter().rev()));
-    one != other && begin + end + 1 >= one.len().max(other.len())
+    let prefix_len = count_equal(&mut one.iter().zip(other));
+    let suffix_len = count_equal(&mut one.iter().rev().zip(other.iter().rev()));
+    one != other && prefix_len + suffix_len + 1 >= one.len().max(other.len())
 }
 
 impl History {
     /// Returns the harness events whose function is `f`, in file order.
-    pub(crate) fn harness_lines<'a>(&'a self, f: &'a str) -> impl Iterator<Item = &'a Event> {
+    pub(crate) fn harness_events<'a>(
+        &'a self,
+        f: &'a str,
+    ) -> impl Iterator<Item = &'a HistoryEvent> {
         let lines =
-            self.marks.iter().filter(move |mark| mark.event.f == f && mark.is_by("harness"));
+            self.marks.iter().filter(move |mark| mark.event.f == f && mark.has_actor("harness"));
         lines.map(|mark| &mark.event)
     }
 
     /// Returns whether Squall recorded this history. Any other history is normalised on reading,
     /// even if it has a header.
-    pub(crate) fn is_recorded(&self) -> bool {
-        self.header.as_ref().is_some_and(Header::is_recorded)
+    pub(crate) fn is_native(&self) -> bool {
+        self.header.as_ref().is_some_and(HistoryHeader::is_recorded)
     }
 
     /// Returns the key that `operation` acts on, if it has one.
@@ -231,10 +236,10 @@ impl History {
     #[inline]
     pub fn function(&self, operation: &Operation) -> &str {
         match operation.f {
-            Function::Read => "read",
-            Function::Write => "write",
-            Function::Cas => "cas",
-            Function::Other(name) => self.functions.get(name.index()).unwrap_or_default(),
+            OpFunction::Read => "read",
+            OpFunction::Write => "write",
+            OpFunction::Cas => "cas",
+            OpFunction::Other(name) => self.functions.get(name.index()).unwrap_or_default(),
         }
     }
 
@@ -254,18 +259,20 @@ impl History {
     }
 
     /// Formats a value for display, undoing the internal encoding of the initial value and of null.
-    pub fn shown_value(&self, value: ValueId) -> Cow<'_, str> {
+    pub fn display_value(&self, value: ValueId) -> Cow<'_, str> {
         match self.value(value) {
-            Cow::Borrowed(text) => self.shown_text(text),
-            Cow::Owned(text) => Cow::Owned(self.shown_text(&text).into_owned()),
+            Cow::Borrowed(text) => self.display_json(text),
+            Cow::Owned(text) => Cow::Owned(self.display_json(&text).into_owned()),
         }
     }
 
     /// Formats the JSON text of a value for display, undoing the internal encodings.
-    pub fn shown_text<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        let text = with_plain_fractions(text);
+    pub fn display_json<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        let text = unwrap_floats(text);
         match &self.initial {
-            Some(initial) if text.contains("null") => Cow::Owned(with_initial(&text, initial)),
+            Some(initial) if text.contains("null") => {
+                Cow::Owned(restore_initial_value(&text, initial))
+            }
             _ => text,
         }
     }
@@ -278,12 +285,12 @@ impl History {
 }
 
 /// Restores floats such as `1.0`, which are stored as `{"float":"1.0"}` to differ from integers.
-fn with_plain_fractions(text: &str) -> Cow<'_, str> {
-    const BEGIN: &str = "{\"float\":\"";
-    if !text.contains(BEGIN) {
+fn unwrap_floats(text: &str) -> Cow<'_, str> {
+    const PREFIX: &str = "{\"float\":\"";
+    if !text.contains(PREFIX) {
         return Cow::Borrowed(text);
     }
-    let mut pieces = text.split(BEGIN);
+    let mut pieces = text.split(PREFIX);
     let mut plain = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
         match piece.split_once("\"}") {
@@ -292,7 +299,7 @@ fn with_plain_fractions(text: &str) -> Cow<'_, str> {
                 plain.push_str(rest);
             }
             _ => {
-                plain.push_str(BEGIN);
+                plain.push_str(PREFIX);
                 plain.push_str(piece);
             }
         }
@@ -301,7 +308,7 @@ fn with_plain_fractions(text: &str) -> Cow<'_, str> {
 }
 
 /// Replaces each null with the initial value, and each `REAL_NULL` with null.
-fn with_initial(text: &str, initial: &str) -> String {
+fn restore_initial_value(text: &str, initial: &str) -> String {
     let pieces = text.split(value_text::REAL_NULL).map(|it| replace_nulls(it, initial));
     pieces.collect::<Vec<_>>().join("null")
 }
@@ -333,11 +340,18 @@ mod shown {
     use super::History;
 
     #[test]
-    fn a_whole_fraction_is_shown_as_the_file_has_it() {
-        let shown = |text| History::default().shown_text(text).into_owned();
+    fn whole_floats_are_displayed_as_in_the_file() {
+        let shown = |text| History::default().display_json(text).into_owned();
         assert_eq!(shown(r#"[{"float":"1.0"},1,{"float":"-2.0"}]"#), "[1.0,1,-2.0]");
         for other in [r#"{"float":"x"}"#, r#"{"float":1}"#, r#""a""#] {
             assert_eq!(shown(other), other);
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AmbiguousOperation as Doubt, NonClientEvent as Mark, TruncatedLine as CutLine,
+    time_mapping as moments,
+};

@@ -7,23 +7,23 @@ use rustc_hash::FxHashMap;
 /// A string interner that numbers names in order of first appearance. The numbering is
 /// deterministic, so it may affect output.
 #[derive(Debug, Clone, Default)]
-pub struct Names {
+pub struct NameTable {
     names: Vec<Arc<str>>,
     /// Never iterated, so the hash order cannot affect results.
-    places: FxHashMap<Arc<str>, usize>,
+    indices: FxHashMap<Arc<str>, usize>,
 }
 
-impl Names {
+impl NameTable {
     /// Returns the index of `name`, appending the name if it is new.
     pub(crate) fn intern(&mut self, name: &str) -> usize {
-        if let Some(&place) = self.places.get(name) {
-            return place;
+        if let Some(&index) = self.indices.get(name) {
+            return index;
         }
-        let place = self.names.len();
+        let index = self.names.len();
         let shared: Arc<str> = name.into();
         self.names.push(shared.clone());
-        self.places.insert(shared, place);
-        place
+        self.indices.insert(shared, index);
+        index
     }
 
     /// Interns `name` and returns a reference-counted pointer to the stored copy.
@@ -34,12 +34,12 @@ impl Names {
 
     /// Returns the index of `name`, if it is in the table.
     pub fn find(&self, name: &str) -> Option<usize> {
-        self.places.get(name).copied()
+        self.indices.get(name).copied()
     }
 
     /// Returns the name at `index`; `None` if the index is out of range.
-    pub fn get(&self, place: usize) -> Option<&str> {
-        self.names.get(place).map(AsRef::as_ref)
+    pub fn get(&self, index: usize) -> Option<&str> {
+        self.names.get(index).map(AsRef::as_ref)
     }
 
     /// Returns the number of distinct names.
@@ -57,3 +57,7 @@ impl Names {
         self.names.iter().map(AsRef::as_ref)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NameTable as Names;

@@ -20,13 +20,13 @@ impl KeyId {
     }
 
     /// Returns the raw ID, which is never 0.
-    pub(super) fn number(self) -> u32 {
+    pub(super) fn raw(self) -> u32 {
         self.0.get()
     }
 
     /// Converts a raw ID back to a key ID; `None` for 0.
-    pub(super) fn of_number(number: u32) -> Option<KeyId> {
-        NonZeroU32::new(number).map(KeyId)
+    pub(super) fn from_raw(raw: u32) -> Option<KeyId> {
+        NonZeroU32::new(raw).map(KeyId)
     }
 
     /// Returns the key's index in [`History::keys`](super::History::keys).
@@ -54,7 +54,7 @@ impl SmallId {
 /// The function of an operation. Register functions have their own variants; other names are
 /// interned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Function {
+pub enum OpFunction {
     /// `read`: the observed value is the result.
     Read,
     /// `write`: the argument is the value written.
@@ -99,7 +99,7 @@ pub struct Operation {
     /// Line of the completion; 0 if there is none.
     pub(crate) complete_line: u32,
     /// The operation's function, such as read or write.
-    pub f: Function,
+    pub f: OpFunction,
     /// The node to which the request was sent, if known.
     pub node: Option<SmallId>,
     /// Why the operation failed or is indeterminate, as an ID into
@@ -115,7 +115,7 @@ pub const MISMATCH: &str = "mismatch";
 
 /// Error kind of a compare-and-set that failed without a reason, so the comparison may not have
 /// run.
-pub(crate) const UNSAID: &str = "unsaid";
+pub(crate) const UNSPECIFIED_ERROR: &str = "unsaid";
 
 /// Completion time of an operation whose outcome is unknown.
 pub(crate) const NEVER_NS: u64 = u64::MAX;
@@ -148,7 +148,7 @@ impl Operation {
     }
 
     /// Returns a copy of the operation with an unknown outcome.
-    pub(crate) fn without_outcome(self) -> Operation {
+    pub(crate) fn with_unknown_outcome(self) -> Operation {
         Operation {
             outcome: Outcome::Unknown,
             returned_ns: NEVER_NS,
@@ -164,6 +164,10 @@ impl Operation {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::OpFunction as Function;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_end_where_their_bytes_end() {
+    fn ids_reject_indices_that_do_not_fit() {
         assert_eq!(SmallId::new(65_534).map(SmallId::index), Some(65_534));
         assert_eq!(SmallId::new(65_535), None);
         assert_eq!(KeyId::new(7).map(KeyId::index), Some(7));

@@ -7,10 +7,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::event::Process;
-use super::mark::Header;
+use super::event::EventProcess;
+use super::mark::HistoryHeader;
 use super::operation::Operation;
-use super::{Doubt, History, Mark};
+use super::{AmbiguousOperation, History, NonClientEvent};
 
 /// Header field that lists the workloads, each as a [`WorkloadPart`].
 pub const PARTS: &str = "parts";
@@ -23,7 +23,7 @@ pub const LEFT_OUT_WORKLOAD: &str = "left-out-workload";
 
 /// One workload in a history of several concurrent workloads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Part {
+pub struct WorkloadPart {
     /// Name of the workload.
     pub workload: String,
     /// Half-open ranges of the client indices that run this workload.
@@ -39,7 +39,7 @@ pub struct Part {
 
 /// A workload that was skipped before the run's load started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeftOut {
+pub struct SkippedWorkload {
     /// Name of the skipped workload.
     pub workload: String,
     /// Why the workload was skipped, in lower case and without a full stop.
@@ -47,52 +47,57 @@ pub struct LeftOut {
 }
 
 /// Returns the workloads that the header lists; `None` if it has no valid list.
-pub fn parts(header: &Header) -> Option<Vec<Part>> {
+pub fn workload_parts(header: &HistoryHeader) -> Option<Vec<WorkloadPart>> {
     Vec::deserialize(header.extra.get(PARTS)?).ok()
 }
 
 /// Returns whether every operation of the history belongs to exactly one of these workloads.
-pub fn cover(parts: &[Part], history: &History) -> bool {
-    let seats = history.header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
-    let has_one = |operation: &Operation, seats| {
-        parts.iter().filter(|part| part.has(operation.process, seats)).count() == 1
+pub fn covers_all_operations(parts: &[WorkloadPart], history: &History) -> bool {
+    let n_clients = history.header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
+    let has_one = |operation: &Operation, n_clients| {
+        parts.iter().filter(|part| part.owns_process(operation.process, n_clients)).count() == 1
     };
-    seats.is_some_and(|seats| history.operations.iter().all(|operation| has_one(operation, seats)))
+    n_clients.is_some_and(|n_clients| {
+        history.operations.iter().all(|operation| has_one(operation, n_clients))
+    })
 }
 
 /// Returns the workloads that the harness skipped, with the reasons.
-pub fn left_out(history: &History) -> Vec<LeftOut> {
-    let is_one = |mark: &&Mark| {
+pub fn skipped_workloads(history: &History) -> Vec<SkippedWorkload> {
+    let is_skip = |mark: &&NonClientEvent| {
         mark.event.f == LEFT_OUT_WORKLOAD
-            && matches!(&mark.event.process, Process::Named(name) if name == "harness")
+            && matches!(&mark.event.process, EventProcess::Named(name) if name == "harness")
     };
-    let marks = history.marks.iter().filter(is_one);
-    marks.filter_map(|mark| LeftOut::deserialize(&mark.event.value).ok()).collect()
+    let marks = history.marks.iter().filter(is_skip);
+    marks.filter_map(|mark| SkippedWorkload::deserialize(&mark.event.value).ok()).collect()
 }
 
-impl Part {
+impl WorkloadPart {
     /// Returns whether a process belongs to this workload. `n_clients` counts the clients of all
     /// workloads.
-    pub(crate) fn has(&self, process: u64, seats: u64) -> bool {
-        let seat = process % seats.max(1);
-        self.seats.iter().any(|(first, behind)| (*first..*behind).contains(&seat))
+    pub(crate) fn owns_process(&self, process: u64, n_clients: u64) -> bool {
+        let client_index = process % n_clients.max(1);
+        self.seats.iter().any(|(first, end)| (*first..*end).contains(&client_index))
     }
 
     /// Returns this workload's operations as a separate history, without non-client events.
-    pub fn of(&self, history: &History) -> History {
+    pub fn extract_history(&self, history: &History) -> History {
         let mut header = history.header.clone();
-        let seats = header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
-        let seats = seats.unwrap_or(1);
-        let mut places = vec![None; history.operations.len()];
+        let n_clients = header.as_ref().and_then(|header| header.extra.get(SEATS)?.as_u64());
+        let n_clients = n_clients.unwrap_or(1);
+        let mut new_indices = vec![None; history.operations.len()];
         let mut operations: Vec<Operation> = Vec::new();
-        for (place, operation) in history.operations.iter().enumerate() {
-            if self.has(operation.process, seats) {
-                places[place] = Some(operations.len());
+        for (index, operation) in history.operations.iter().enumerate() {
+            if self.owns_process(operation.process, n_clients) {
+                new_indices[index] = Some(operations.len());
                 operations.push(*operation);
             }
         }
         let doubts = history.doubts.iter().filter_map(|doubt| {
-            Some(Doubt { place: places[doubt.place]?, reason: doubt.reason.clone() })
+            Some(AmbiguousOperation {
+                place: new_indices[doubt.place]?,
+                reason: doubt.reason.clone(),
+            })
         });
         if let Some(header) = &mut header {
             header.workload.clone_from(&self.workload);
@@ -108,3 +113,10 @@ impl Part {
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    SkippedWorkload as LeftOut, WorkloadPart as Part, covers_all_operations as cover,
+    skipped_workloads as left_out, workload_parts as parts,
+};

@@ -3,34 +3,34 @@
 use std::env;
 
 use super::History;
-use super::operation::{Function, KeyId, NEVER_NS, Operation, Outcome, SmallId};
+use super::operation::{KeyId, NEVER_NS, OpFunction, Operation, Outcome, SmallId};
 use super::values::ValueId;
 
 /// Builds an operation on key 0 whose process number is `index`. A `value` of `None` is null, and a
 /// `returned_ns` of `None` makes the outcome unknown.
 pub(crate) fn operation(
-    place: u32,
-    f: Function,
+    index: u32,
+    f: OpFunction,
     value: Option<i64>,
     invoked_ns: u64,
     returned_ns: Option<u64>,
 ) -> Operation {
-    let value = value.map_or(ValueId::NULL, |value| ValueId::of_integer(value).unwrap());
+    let value = value.map_or(ValueId::NULL, |value| ValueId::from_integer(value).unwrap());
     let (argument, observed) = match f {
-        Function::Read => {
+        OpFunction::Read => {
             (ValueId::NULL, if returned_ns.is_some() { value } else { ValueId::NONE })
         }
         _ => (value, ValueId::NONE),
     };
     Operation {
-        process: u64::from(place),
+        process: u64::from(index),
         invoked_ns,
         returned_ns: returned_ns.unwrap_or(NEVER_NS),
         argument,
         observed,
         key: KeyId::new(0),
-        invoke_line: 2 * place + 1,
-        complete_line: if returned_ns.is_some() { 2 * place + 2 } else { 0 },
+        invoke_line: 2 * index + 1,
+        complete_line: if returned_ns.is_some() { 2 * index + 2 } else { 0 },
         f,
         node: None,
         error_kind: None,
@@ -40,22 +40,22 @@ pub(crate) fn operation(
 
 impl Operation {
     /// Returns this read with a different observed value.
-    pub(crate) fn seeing(self, value: ValueId) -> Operation {
+    pub(crate) fn with_observed(self, value: ValueId) -> Operation {
         Operation { observed: value, ..self }
     }
 
     /// Returns an operation with the same times and outcome but another function and argument.
-    pub(crate) fn asking(self, f: Function, argument: ValueId) -> Operation {
+    pub(crate) fn with_call(self, f: OpFunction, argument: ValueId) -> Operation {
         Operation { f, argument, observed: ValueId::NONE, ..self }
     }
 
     /// Returns this operation with the outcome `Fail`.
-    pub(crate) fn refused(self) -> Operation {
+    pub(crate) fn into_failed(self) -> Operation {
         Operation { outcome: Outcome::Fail, ..self }
     }
 
     /// Returns this operation without its completion.
-    pub(crate) fn still_open(self) -> Operation {
+    pub(crate) fn into_pending(self) -> Operation {
         Operation {
             returned_ns: NEVER_NS,
             observed: ValueId::NONE,
@@ -67,22 +67,22 @@ impl Operation {
 }
 
 /// A test operation of any model, with its argument and result as JSON text.
-pub(crate) struct Written {
+pub(crate) struct OperationSpec {
     pub(crate) f: &'static str,
     pub(crate) key: Option<&'static str>,
     pub(crate) argument: String,
-    pub(crate) seen: Option<String>,
+    pub(crate) observed: Option<String>,
     pub(crate) invoked_ns: u64,
     pub(crate) returned_ns: u64,
     pub(crate) outcome: Outcome,
 }
 
 /// Builds a history in which each operation has its own process.
-pub(crate) fn of_written(written: &[Written]) -> History {
+pub(crate) fn history_from_specs(specs: &[OperationSpec]) -> History {
     let mut history = History::default();
-    for (place, operation) in (0..).zip(written) {
+    for (index, operation) in (0..).zip(specs) {
         let made = Operation {
-            process: u64::from(place),
+            process: u64::from(index),
             invoked_ns: operation.invoked_ns,
             returned_ns: if operation.outcome == Outcome::Unknown {
                 NEVER_NS
@@ -91,17 +91,17 @@ pub(crate) fn of_written(written: &[Written]) -> History {
             },
             argument: history.values.intern(&operation.argument).unwrap(),
             observed: operation
-                .seen
+                .observed
                 .as_ref()
                 .map_or(ValueId::NONE, |seen| history.values.intern(seen).unwrap()),
             key: operation.key.and_then(|key| KeyId::new(history.keys.intern(key))),
-            invoke_line: 2 * place + 1,
-            complete_line: 2 * place + 2,
+            invoke_line: 2 * index + 1,
+            complete_line: 2 * index + 2,
             f: match operation.f {
-                "read" => Function::Read,
-                "write" => Function::Write,
-                "cas" => Function::Cas,
-                other => Function::Other(SmallId::new(history.functions.intern(other)).unwrap()),
+                "read" => OpFunction::Read,
+                "write" => OpFunction::Write,
+                "cas" => OpFunction::Cas,
+                other => OpFunction::Other(SmallId::new(history.functions.intern(other)).unwrap()),
             },
             node: None,
             error_kind: None,
@@ -113,7 +113,7 @@ pub(crate) fn of_written(written: &[Written]) -> History {
 }
 
 /// Builds a history with a single key named `k`.
-pub(crate) fn of_operations(operations: Vec<Operation>) -> History {
+pub(crate) fn history_from_operations(operations: Vec<Operation>) -> History {
     let mut history = History { operations, ..History::default() };
     history.keys.intern("k");
     history
@@ -122,13 +122,13 @@ pub(crate) fn of_operations(operations: Vec<Operation>) -> History {
 /// Builds a history through the reader from lines `process f value invoked_ms returned_ms
 /// [ok|fail|unknown]`, such as `3 write 17 1100 1203`. A dash means null as the value, and no
 /// completion as the return time. Process `p` uses node `n<p>`.
-pub(crate) fn of_notation(notation: &str) -> History {
+pub(crate) fn history_from_notation(notation: &str) -> History {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for row in notation.lines().map(str::trim).filter(|row| !row.is_empty()) {
-        let words: Vec<&str> = row.split_whitespace().collect();
-        let [process, f, value, invoked_ms, returned_ms] = words[..5] else { panic!("{row}") };
+        let columns: Vec<&str> = row.split_whitespace().collect();
+        let [process, f, value, invoked_ms, returned_ms] = columns[..5] else { panic!("{row}") };
         let value = if value == "-" { "null" } else { value };
-        let kind = match words.get(5).copied() {
+        let kind = match columns.get(5).copied() {
             Some("unknown") => "info",
             Some(kind) => kind,
             None => "ok",
@@ -152,6 +152,6 @@ pub(crate) fn of_notation(notation: &str) -> History {
 
 /// Returns the number of rounds for a randomised test: a tenth of `full`, or all of it if
 /// `SQUALL_LONG` is set. CI runs both, the long variant nightly.
-pub(crate) fn rounds(all: usize) -> usize {
-    if env::var_os("SQUALL_LONG").is_some() { all } else { all / 10 }
+pub(crate) fn rounds(full: usize) -> usize {
+    if env::var_os("SQUALL_LONG").is_some() { full } else { full / 10 }
 }

@@ -5,16 +5,17 @@
 pub(crate) const REAL_NULL: &str = "{\"nil\":null}";
 
 /// Strips the quotes and any leading colon from a JSON string; `None` for other JSON values.
-pub(crate) fn name_of(f: &str) -> Option<&str> {
+pub(crate) fn unquote_name(f: &str) -> Option<&str> {
     let name = f.strip_prefix('"')?.strip_suffix('"')?;
     Some(name.strip_prefix(':').unwrap_or(name))
 }
 
 /// Returns the integer or boolean within a JSON string, without the quotes. Surrounding white space
 /// is ignored, since shell-based clients often add a newline.
-pub(crate) fn number_of(item: &str) -> Option<&str> {
+pub(crate) fn unquote_scalar(item: &str) -> Option<&str> {
     let mut inner = item.strip_prefix('"')?.strip_suffix('"')?.trim_matches(' ');
-    while let Some(shorter) = SPACES.iter().find_map(|space| inner.strip_suffix(space)) {
+    while let Some(shorter) = WHITESPACE_ESCAPES.iter().find_map(|space| inner.strip_suffix(space))
+    {
         inner = shorter.trim_end_matches(' ');
     }
     if matches!(inner, "true" | "false") {
@@ -25,4 +26,4 @@ pub(crate) fn number_of(item: &str) -> Option<&str> {
 }
 
 /// The JSON escapes for white space.
-const SPACES: [&str; 3] = ["\\n", "\\r", "\\t"];
+const WHITESPACE_ESCAPES: [&str; 3] = ["\\n", "\\r", "\\t"];

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use super::annotations::Annotations;
+use super::annotations::HistoryAnnotations;
 use super::extra_fields::ExtraFields;
 
 /// The ID of a value. Within one history, IDs are equal exactly if their values are.
@@ -29,7 +29,7 @@ impl ValueId {
 
     /// Returns the ID of an integer that fits 63 bits. Larger integers must be interned.
     #[inline]
-    pub fn of_integer(integer: i64) -> Option<ValueId> {
+    pub fn from_integer(integer: i64) -> Option<ValueId> {
         integer.checked_mul(2).map(ValueId)
     }
 
@@ -39,25 +39,27 @@ impl ValueId {
         (self.0 & 1 == 0).then_some(self.0 >> 1)
     }
 
-    fn of_place(place: usize) -> ValueId {
+    fn from_table_index(index: usize) -> ValueId {
         // Cannot overflow: each entry takes at least two bytes of memory, so an index is far below
         // 2^62.
-        ValueId((place as i64) << 1 | 1)
+        ValueId((index as i64) << 1 | 1)
     }
 
     /// Encodes a pair inline if both values are signed 30-bit integers.
-    fn of_small_pair(first: ValueId, second: ValueId) -> Option<ValueId> {
-        let half = |value: ValueId| value.integer().filter(|integer| SMALL.contains(integer));
+    fn from_small_pair(first: ValueId, second: ValueId) -> Option<ValueId> {
+        let half =
+            |value: ValueId| value.integer().filter(|integer| SMALL_PAIR_RANGE.contains(integer));
         let (first, second) = (half(first)?, half(second)?);
-        let packed = (first - SMALL.start) << HALF_BITS | (second - SMALL.start);
-        Some(ValueId(SMALL_PAIRS - 2 * packed))
+        let packed =
+            (first - SMALL_PAIR_RANGE.start) << HALF_BITS | (second - SMALL_PAIR_RANGE.start);
+        Some(ValueId(FIRST_SMALL_PAIR - 2 * packed))
     }
 
     /// Decodes an inline pair; `None` for any other value.
     fn small_pair(self) -> Option<(ValueId, ValueId)> {
-        let packed =
-            (self.0 & 1 == 1 && self.0 <= SMALL_PAIRS).then(|| (SMALL_PAIRS - self.0) >> 1)?;
-        let half = |bits: i64| ValueId((SMALL.start + bits) << 1);
+        let packed = (self.0 & 1 == 1 && self.0 <= FIRST_SMALL_PAIR)
+            .then(|| (FIRST_SMALL_PAIR - self.0) >> 1)?;
+        let half = |bits: i64| ValueId((SMALL_PAIR_RANGE.start + bits) << 1);
         (packed >> (2 * HALF_BITS) == 0)
             .then(|| (half(packed >> HALF_BITS), half(packed & ((1 << HALF_BITS) - 1))))
     }
@@ -68,7 +70,7 @@ impl ValueId {
     }
 
     /// Returns whether the ID encodes its value without a table entry.
-    pub(crate) fn is_by_itself(self) -> bool {
+    pub(crate) fn is_inline(self) -> bool {
         self.integer().is_some() || self == ValueId::NULL || self.is_small_pair()
     }
 
@@ -78,12 +80,12 @@ impl ValueId {
     }
 
     /// Wraps a raw ID without checking that it denotes a value.
-    pub(super) fn of_raw(raw: i64) -> ValueId {
+    pub(super) fn from_raw(raw: i64) -> ValueId {
         ValueId(raw)
     }
 
     /// Returns the value's index in its table; `None` for an inline value.
-    pub(super) fn place(self) -> Option<usize> {
+    pub(super) fn table_index(self) -> Option<usize> {
         (self.0 & 1 == 1 && self.0 > 0).then_some((self.0 >> 1) as usize)
     }
 }
@@ -92,15 +94,15 @@ impl ValueId {
 const HALF_BITS: u32 = 30;
 
 /// Range of the integers that fit in a small pair.
-const SMALL: std::ops::Range<i64> = -(1 << (HALF_BITS - 1))..1 << (HALF_BITS - 1);
+const SMALL_PAIR_RANGE: std::ops::Range<i64> = -(1 << (HALF_BITS - 1))..1 << (HALF_BITS - 1);
 
 /// ID of the first small pair. The other 2^60 - 1 pairs take the odd numbers below it.
-const SMALL_PAIRS: i64 = -5;
+const FIRST_SMALL_PAIR: i64 = -5;
 
 /// Interns the values of a history that a [`ValueId`] cannot encode inline.
 #[derive(Clone, Default)]
 pub struct ValueTable {
-    entries: Vec<Entry>,
+    entries: Vec<InternedValue>,
     /// Never iterated, so the hash order cannot affect results.
     texts: FxHashMap<Arc<str>, usize>,
     /// Never iterated, like `texts`.
@@ -108,7 +110,7 @@ pub struct ValueTable {
     /// Stored here because `History` is a released type and cannot gain a field.
     pub(super) extra_fields: Option<Arc<ExtraFields>>,
     /// Stored here because `History` cannot gain a field.
-    pub(super) annotations: Option<Arc<Annotations>>,
+    pub(super) annotations: Option<Arc<HistoryAnnotations>>,
 }
 
 impl fmt::Debug for ValueTable {
@@ -119,7 +121,7 @@ impl fmt::Debug for ValueTable {
 
 /// An entry of the value table.
 #[derive(Debug, Clone)]
-pub(crate) enum Entry {
+pub(crate) enum InternedValue {
     /// Canonical JSON.
     Text(Arc<str>),
     /// A two-element list that cannot be encoded inline. Every `cas` has a pair as its argument, so
@@ -129,7 +131,7 @@ pub(crate) enum Entry {
 
 /// Error for a value that is nested deeper than [`DEPTH_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TooDeep;
+pub(crate) struct NestingTooDeep;
 
 /// Maximum nesting of lists and maps. It equals serde_json's limit, so anything that serde_json
 /// parses can be compared without deep recursion.
@@ -144,10 +146,10 @@ impl ValueTable {
         if let Some((first, second)) = value.small_pair() {
             return format!("[{},{}]", self.text(first), self.text(second)).into();
         }
-        match value.place().and_then(|place| self.entries.get(place)) {
-            Some(Entry::Text(text)) => Cow::Borrowed(text),
+        match value.table_index().and_then(|index| self.entries.get(index)) {
+            Some(InternedValue::Text(text)) => Cow::Borrowed(text),
             // The recursion is bounded by `DEPTH_MAX`.
-            Some(Entry::Pair(first, second)) => {
+            Some(InternedValue::Pair(first, second)) => {
                 format!("[{},{}]", self.text(*first), self.text(*second)).into()
             }
             None => Cow::Borrowed("null"),
@@ -158,27 +160,27 @@ impl ValueTable {
     /// values.
     pub fn pair(&self, value: ValueId) -> Option<(ValueId, ValueId)> {
         value.small_pair().or_else(|| {
-            match value.place().and_then(|place| self.entries.get(place))? {
-                Entry::Pair(first, second) => Some((*first, *second)),
-                Entry::Text(_) => None,
+            match value.table_index().and_then(|index| self.entries.get(index))? {
+                InternedValue::Pair(first, second) => Some((*first, *second)),
+                InternedValue::Text(_) => None,
             }
         })
     }
 
     /// Returns the ID of the list `[first, second]`, interning it if necessary.
-    pub fn pair_of(&mut self, first: ValueId, second: ValueId) -> ValueId {
-        if let Some(small) = ValueId::of_small_pair(first, second) {
+    pub fn intern_pair(&mut self, first: ValueId, second: ValueId) -> ValueId {
+        if let Some(small) = ValueId::from_small_pair(first, second) {
             return small;
         }
-        let place = *self.pairs.entry((first, second)).or_insert(self.entries.len());
-        if place == self.entries.len() {
-            self.entries.push(Entry::Pair(first, second));
+        let index = *self.pairs.entry((first, second)).or_insert(self.entries.len());
+        if index == self.entries.len() {
+            self.entries.push(InternedValue::Pair(first, second));
         }
-        ValueId::of_place(place)
+        ValueId::from_table_index(index)
     }
 
     /// Returns the interned values in index order.
-    pub(crate) fn entries(&self) -> &[Entry] {
+    pub(crate) fn entries(&self) -> &[InternedValue] {
         &self.entries
     }
 
@@ -193,42 +195,42 @@ impl ValueTable {
     }
 
     /// Returns the ID of a value given as JSON text in any spelling, interning it if necessary.
-    pub(crate) fn intern(&mut self, json: &str) -> Result<ValueId, TooDeep> {
-        self.intern_at(json, 0)
+    pub(crate) fn intern(&mut self, json: &str) -> Result<ValueId, NestingTooDeep> {
+        self.intern_at_depth(json, 0)
     }
 
-    fn intern_at(&mut self, json: &str, depth: usize) -> Result<ValueId, TooDeep> {
-        if let Some(integer) = small_integer(json) {
+    fn intern_at_depth(&mut self, json: &str, depth: usize) -> Result<ValueId, NestingTooDeep> {
+        if let Some(integer) = parse_inline_integer(json) {
             return Ok(integer);
         }
         if json == "null" {
             return Ok(ValueId::NULL);
         }
-        if let Some((first, second)) = two_items(json) {
+        if let Some((first, second)) = split_pair(json) {
             if depth >= DEPTH_MAX {
-                return Err(TooDeep);
+                return Err(NestingTooDeep);
             }
             let (first, second) =
-                (self.intern_at(first, depth + 1)?, self.intern_at(second, depth + 1)?);
-            return Ok(self.pair_of(first, second));
+                (self.intern_at_depth(first, depth + 1)?, self.intern_at_depth(second, depth + 1)?);
+            return Ok(self.intern_pair(first, second));
         }
-        let canonical = canonical(json, depth)?;
-        if let Some(integer) = small_integer(&canonical) {
+        let canonical = canonicalize(json, depth)?;
+        if let Some(integer) = parse_inline_integer(&canonical) {
             return Ok(integer);
         }
-        if let Some(&place) = self.texts.get(canonical.as_ref()) {
-            return Ok(ValueId::of_place(place));
+        if let Some(&index) = self.texts.get(canonical.as_ref()) {
+            return Ok(ValueId::from_table_index(index));
         }
-        let place = self.entries.len();
+        let index = self.entries.len();
         let shared: Arc<str> = canonical.into();
-        self.entries.push(Entry::Text(shared.clone()));
-        self.texts.insert(shared, place);
-        Ok(ValueId::of_place(place))
+        self.entries.push(InternedValue::Text(shared.clone()));
+        self.texts.insert(shared, index);
+        Ok(ValueId::from_table_index(index))
     }
 }
 
 /// Splits a two-element JSON array into the text of its items.
-fn two_items(json: &str) -> Option<(&str, &str)> {
+fn split_pair(json: &str) -> Option<(&str, &str)> {
     let inside = json.strip_prefix('[')?.strip_suffix(']')?;
     // Two plain numbers, the common case, need no parser.
     if inside.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b',' | b' ')) {
@@ -239,27 +241,27 @@ fn two_items(json: &str) -> Option<(&str, &str)> {
     Some((items[0].get(), items[1].get()))
 }
 
-fn small_integer(json: &str) -> Option<ValueId> {
+fn parse_inline_integer(json: &str) -> Option<ValueId> {
     if !matches!(json.as_bytes().first(), Some(b'-' | b'0'..=b'9')) {
         return None;
     }
-    json.parse::<i64>().ok().and_then(ValueId::of_integer)
+    json.parse::<i64>().ok().and_then(ValueId::from_integer)
 }
 
 /// Returns the canonical JSON text: no white space, shortest escapes, sorted keys, normalised
 /// numbers.
-fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
+fn canonicalize(json: &str, depth: usize) -> Result<Cow<'_, str>, NestingTooDeep> {
     if depth > DEPTH_MAX {
-        return Err(TooDeep);
+        return Err(NestingTooDeep);
     }
-    if is_plain(json) {
+    if is_canonical_integers(json) {
         return Ok(Cow::Borrowed(json));
     }
     match json.as_bytes().first() {
         Some(b'"') if json.contains('\\') => {
             // A string with a lone surrogate cannot be decoded, so it is left unchanged.
             Ok(serde_json::from_str::<String>(json)
-                .map_or(Cow::Borrowed(json), |text| quoted(&text).into()))
+                .map_or(Cow::Borrowed(json), |text| json_string(&text).into()))
         }
         Some(b'[') => {
             let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json) else {
@@ -267,7 +269,7 @@ fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
             };
             let items = items
                 .into_iter()
-                .map(|item| canonical(item.get(), depth + 1))
+                .map(|item| canonicalize(item.get(), depth + 1))
                 .collect::<Result<Vec<_>, _>>()?;
             Ok(format!("[{}]", items.join(",")).into())
         }
@@ -278,8 +280,11 @@ fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
             let mut text = String::from("{");
             for (name, value) in fields {
                 let separator = if text.len() == 1 { "" } else { "," };
-                text +=
-                    &format!("{separator}{}:{}", quoted(&name), canonical(value.get(), depth + 1)?);
+                text += &format!(
+                    "{separator}{}:{}",
+                    json_string(&name),
+                    canonicalize(value.get(), depth + 1)?
+                );
             }
             Ok((text + "}").into())
         }
@@ -292,7 +297,7 @@ fn canonical(json: &str, depth: usize) -> Result<Cow<'_, str>, TooDeep> {
 
 /// Returns whether the text is an integer, or a list of integers, in canonical form. This is a fast
 /// path for the long results of set reads.
-fn is_plain(json: &str) -> bool {
+fn is_canonical_integers(json: &str) -> bool {
     let items = json.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(json);
     let mut digits = 0;
     let mut last = b',';
@@ -349,7 +354,7 @@ fn canonical_number(json: &str) -> Option<String> {
     })
 }
 
-fn quoted(text: &str) -> String {
+fn json_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
@@ -380,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_equal_by_what_they_are_worth() {
+    fn numbers_are_compared_by_numeric_value() {
         check_equal("1.0", "1");
         check_equal("1e2", "1E2");
         check_equal("1e+2", "100.00");
@@ -427,12 +432,12 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_two_comes_apart() {
+    fn a_two_element_list_splits_into_a_pair() {
         let mut table = ValueTable::default();
         let one = table.intern("[1, 2]").unwrap();
-        let parts = (ValueId::of_integer(1).unwrap(), ValueId::of_integer(2).unwrap());
+        let parts = (ValueId::from_integer(1).unwrap(), ValueId::from_integer(2).unwrap());
         assert_eq!(table.pair(one), Some(parts));
-        assert_eq!(table.pair_of(parts.0, parts.1), one);
+        assert_eq!(table.intern_pair(parts.0, parts.1), one);
         let nested = table.intern(r#"[null, ["a", {"b": [1, 2]}]]"#).unwrap();
         assert_eq!(table.text(nested), r#"[null,["a",{"b":[1,2]}]]"#);
         assert_eq!(table.pair(nested).map(|(first, _)| first), Some(ValueId::NULL));
@@ -446,7 +451,15 @@ mod tests {
     fn a_list_of_two_small_integers_needs_no_table() {
         let mut table = ValueTable::default();
         let mut seen = std::collections::BTreeSet::new();
-        let small = [SMALL.start, SMALL.start + 1, -1, 0, 1, 17, SMALL.end - 1];
+        let small = [
+            SMALL_PAIR_RANGE.start,
+            SMALL_PAIR_RANGE.start + 1,
+            -1,
+            0,
+            1,
+            17,
+            SMALL_PAIR_RANGE.end - 1,
+        ];
         for first in small {
             for second in small {
                 let text = format!("[{first},{second}]");
@@ -457,7 +470,7 @@ mod tests {
                 );
                 assert_eq!(table.text(value), text);
                 assert_eq!(
-                    (value.integer(), value.place(), value.is_by_itself()),
+                    (value.integer(), value.table_index(), value.is_inline()),
                     (None, None, true)
                 );
                 assert!(seen.insert(value) && value != ValueId::NULL && value != ValueId::NONE);
@@ -467,14 +480,17 @@ mod tests {
         for json in ["[0,536870912]", "[-536870913,0]", "[null,1]", "[[1,2],3]"] {
             let value = table.intern(json).unwrap();
             assert_eq!(
-                (value.small_pair(), value.place().is_some(), value.is_by_itself()),
+                (value.small_pair(), value.table_index().is_some(), value.is_inline()),
                 (None, true, false)
             );
             assert_eq!(table.text(value), json);
         }
-        for raw in
-            [i64::MIN + 1, SMALL_PAIRS - (2 << (2 * HALF_BITS)), ValueId::NULL.0, ValueId::NONE.0]
-        {
+        for raw in [
+            i64::MIN + 1,
+            FIRST_SMALL_PAIR - (2 << (2 * HALF_BITS)),
+            ValueId::NULL.0,
+            ValueId::NONE.0,
+        ] {
             assert_eq!(ValueId(raw).small_pair(), None);
         }
     }
@@ -484,6 +500,6 @@ mod tests {
         let nested = |depth: usize| "[".repeat(depth) + &"]".repeat(depth);
         let mut table = ValueTable::default();
         assert!(table.intern(&nested(100)).is_ok());
-        assert_eq!(table.intern(&nested(100_000)), Err(TooDeep));
+        assert_eq!(table.intern(&nested(100_000)), Err(NestingTooDeep));
     }
 }

@@ -5,7 +5,7 @@
 
 /// The meaning of a recognised field name or response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Term {
+pub(crate) enum VocabularyTerm {
     /// Field: the mutation applies only if the key holds this value.
     Expected,
     /// Field: the mutation applies only if the key has this ETag or version.
@@ -57,14 +57,14 @@ pub(crate) enum Term {
 }
 
 /// Each term with its name in `--fields` and the names that are recognised by default.
-pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
+pub(crate) const VOCABULARY: [(VocabularyTerm, &str, &[&str]); 24] = [
     (
-        Term::Expected,
+        VocabularyTerm::Expected,
         "expected",
         &["expected", "expect", "expected_value", "old", "old_value", "prev_value", "if_value"],
     ),
     (
-        Term::IfMatch,
+        VocabularyTerm::IfMatch,
         "if_match",
         &[
             "if_match",
@@ -79,42 +79,42 @@ pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
             "prev_index",
         ],
     ),
-    (Term::IfVersion, "if_version", &[]),
+    (VocabularyTerm::IfVersion, "if_version", &[]),
     (
-        Term::IfAbsent,
+        VocabularyTerm::IfAbsent,
         "if_absent",
         &["if_none_match", "nx", "if_absent", "if_not_exists", "create_only"],
     ),
-    (Term::IfPresent, "if_present", &["xx", "if_exists", "if_present"]),
+    (VocabularyTerm::IfPresent, "if_present", &["xx", "if_exists", "if_present"]),
     (
-        Term::Tag,
+        VocabularyTerm::Tag,
         "tag",
         &["etag", "version", "new_version", "generation", "mod_revision", "revision"],
     ),
-    (Term::Found, "found", &["found", "exists", "existed", "present"]),
-    (Term::Deleted, "deleted", &["deleted", "removed", "deleted_count"]),
-    (Term::Ack, "ack", &[]),
-    (Term::Ttl, "ttl", &["ttl", "ex", "ttl_s", "ttl_sec", "ttl_seconds", "expires_in"]),
-    (Term::TtlMs, "ttl_ms", &["px", "ttl_ms", "ttl_millis"]),
+    (VocabularyTerm::Found, "found", &["found", "exists", "existed", "present"]),
+    (VocabularyTerm::Deleted, "deleted", &["deleted", "removed", "deleted_count"]),
+    (VocabularyTerm::Ack, "ack", &[]),
+    (VocabularyTerm::Ttl, "ttl", &["ttl", "ex", "ttl_s", "ttl_sec", "ttl_seconds", "expires_in"]),
+    (VocabularyTerm::TtlMs, "ttl_ms", &["px", "ttl_ms", "ttl_millis"]),
     (
-        Term::Lease,
+        VocabularyTerm::Lease,
         "lease",
         &["lease", "lease_id", "ephemeral", "expire", "expires", "expiry", "expires_at", "exat"],
     ),
-    (Term::RangeStart, "range_start", &["range_start", "start_key", "from_key"]),
-    (Term::RangeEnd, "range_end", &["range_end", "end_key", "to_key"]),
-    (Term::RangeLast, "range_last", &["range_last", "last_key"]),
-    (Term::Prefix, "prefix", &["prefix", "with_prefix"]),
-    (Term::Limit, "limit", &["limit", "max_keys"]),
-    (Term::Keys, "keys", &["keys"]),
-    (Term::OneKey, "one_key", &[]),
+    (VocabularyTerm::RangeStart, "range_start", &["range_start", "start_key", "from_key"]),
+    (VocabularyTerm::RangeEnd, "range_end", &["range_end", "end_key", "to_key"]),
+    (VocabularyTerm::RangeLast, "range_last", &["range_last", "last_key"]),
+    (VocabularyTerm::Prefix, "prefix", &["prefix", "with_prefix"]),
+    (VocabularyTerm::Limit, "limit", &["limit", "max_keys"]),
+    (VocabularyTerm::Keys, "keys", &["keys"]),
+    (VocabularyTerm::OneKey, "one_key", &[]),
     (
-        Term::Transaction,
+        VocabularyTerm::Transaction,
         "transaction",
         &["txn", "txn_id", "tx", "tx_id", "xid", "transaction", "transaction_id"],
     ),
     (
-        Term::Absent,
+        VocabularyTerm::Absent,
         "absent",
         &[
             "404",
@@ -131,7 +131,7 @@ pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
         ],
     ),
     (
-        Term::Mismatch,
+        VocabularyTerm::Mismatch,
         "mismatch",
         &[
             "412",
@@ -148,39 +148,45 @@ pub(crate) const TABLE: [(Term, &str, &[&str]); 24] = [
             "NodeExists",
         ],
     ),
-    (Term::NoCondition, "no_condition", &[]),
-    (Term::Unit, "unit", &[]),
+    (VocabularyTerm::NoCondition, "no_condition", &[]),
+    (VocabularyTerm::Unit, "unit", &[]),
 ];
 
-impl Term {
+impl VocabularyTerm {
     /// Parses a term's name as written in `--fields`.
-    pub(crate) fn from_option(word: &str) -> Option<Term> {
-        TABLE.iter().find(|(_, option, _)| *option == word).map(|(term, ..)| *term)
+    pub(crate) fn from_option_name(name: &str) -> Option<VocabularyTerm> {
+        VOCABULARY.iter().find(|(_, option, _)| *option == name).map(|(term, ..)| *term)
     }
 
     /// Returns the term's name in `--fields`.
-    pub(crate) fn option(self) -> &'static str {
-        TABLE.iter().find(|(term, ..)| *term == self).map_or("", |(_, option, _)| option)
+    pub(crate) fn option_name(self) -> &'static str {
+        VOCABULARY.iter().find(|(term, ..)| *term == self).map_or("", |(_, option, _)| option)
     }
 
     /// Returns whether the term applies to a field name rather than to a response or a value.
     pub(crate) fn is_field(self) -> bool {
-        !matches!(self, Term::Absent | Term::Mismatch | Term::NoCondition | Term::Unit)
+        !matches!(
+            self,
+            VocabularyTerm::Absent
+                | VocabularyTerm::Mismatch
+                | VocabularyTerm::NoCondition
+                | VocabularyTerm::Unit
+        )
     }
 
     /// Looks up a field name. Only the last path segment counts, so `request.ttl` matches `ttl`.
-    pub(crate) fn from_field(name: &str) -> Option<Term> {
-        Term::find(name.rsplit('.').next().unwrap_or(name), true)
+    pub(crate) fn from_field(name: &str) -> Option<VocabularyTerm> {
+        VocabularyTerm::find(name.rsplit('.').next().unwrap_or(name), true)
     }
 
     /// Looks up a status or error such as `NoSuchKey`, `NoSuchKey: it does not exist` or
     /// `404 Not Found`.
-    pub(crate) fn from_answer(text: &str) -> Option<Term> {
-        answer_words(text).find_map(|word| Term::find(word, false))
+    pub(crate) fn from_response(text: &str) -> Option<VocabularyTerm> {
+        response_codes(text).find_map(|word| VocabularyTerm::find(word, false))
     }
 
-    fn find(name: &str, is_field: bool) -> Option<Term> {
-        let rows = TABLE.iter().filter(|(term, ..)| term.is_field() == is_field);
+    fn find(name: &str, is_field: bool) -> Option<VocabularyTerm> {
+        let rows = VOCABULARY.iter().filter(|(term, ..)| term.is_field() == is_field);
         let mut rows = rows.filter(|(_, _, names)| names.iter().any(|it| same_name(it, name)));
         rows.next().map(|(term, ..)| *term)
     }
@@ -188,24 +194,24 @@ impl Term {
 
 /// Returns the parts of a status or error that may identify it: a leading numeric code, the text
 /// before a colon, and the whole text.
-pub(crate) fn answer_words(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn response_codes(text: &str) -> impl Iterator<Item = &str> {
     let code = text.split_once(' ').map(|(code, _)| code).filter(|it| it.parse::<u16>().is_ok());
     [code, text.split_once(':').map(|(start, _)| start), Some(text)].into_iter().flatten()
 }
 
 /// Returns whether two names are equal, ignoring case and punctuation.
 pub(crate) fn same_name(one: &str, other: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = u8> {
+    fn alphanumeric_bytes(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|it| !it.is_ascii() || it.is_ascii_alphanumeric())
     }
-    letters(one)
+    alphanumeric_bytes(one)
         .map(|it| it.to_ascii_lowercase())
-        .eq(letters(other).map(|it| it.to_ascii_lowercase()))
+        .eq(alphanumeric_bytes(other).map(|it| it.to_ascii_lowercase()))
 }
 
 /// Returns whether a field, such as `"found":false`, reports that the key was not found.
 pub(crate) fn reports_absence(name: &str, json: &str) -> bool {
-    matches!(json, "false" | "0") && Term::from_field(name) == Some(Term::Found)
+    matches!(json, "false" | "0") && VocabularyTerm::from_field(name) == Some(VocabularyTerm::Found)
 }
 
 #[cfg(test)]
@@ -214,21 +220,28 @@ mod tests {
 
     #[test]
     fn names_are_found_in_any_spelling_and_other_names_are_not() {
-        assert_eq!(Term::from_field("If-None-Match"), Some(Term::IfAbsent));
-        assert_eq!(Term::from_field("request.rangeEnd"), Some(Term::RangeEnd));
+        assert_eq!(VocabularyTerm::from_field("If-None-Match"), Some(VocabularyTerm::IfAbsent));
+        assert_eq!(VocabularyTerm::from_field("request.rangeEnd"), Some(VocabularyTerm::RangeEnd));
         for answer in ["NOT_FOUND", "404 Not Found", "NoSuchKey: gone", "key not found"] {
-            assert_eq!(Term::from_answer(answer), Some(Term::Absent), "{answer}");
+            assert_eq!(
+                VocabularyTerm::from_response(answer),
+                Some(VocabularyTerm::Absent),
+                "{answer}"
+            );
         }
         for other in ["NoSuchBucket", "host not found", "4040", "ttl", ""] {
-            assert_eq!(Term::from_answer(other), None, "{other}");
+            assert_eq!(VocabularyTerm::from_response(other), None, "{other}");
         }
-        assert_eq!([Term::from_field("latency"), Term::from_field("not_found")], [None, None]);
+        assert_eq!(
+            [VocabularyTerm::from_field("latency"), VocabularyTerm::from_field("not_found")],
+            [None, None]
+        );
     }
 
     #[test]
     fn the_manual_has_the_same_table() {
         let manual = include_str!("../../../docs/formats.md");
-        for (_, option, names) in TABLE {
+        for (_, option, names) in VOCABULARY {
             let names: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
             let names = if names.is_empty() { "–".to_owned() } else { names.join(", ") };
             let row = format!("| `{option}` | {names} |");

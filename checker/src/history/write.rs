@@ -1,14 +1,14 @@
 //! Serialises the lines of a history file. The recorder writes two per operation while the workload
 //! runs.
 //!
-//! [`OperationLine`] is a borrowed [`Event`] without any [`serde_json::Value`], so a line takes one
+//! [`OperationLine`] is a borrowed [`HistoryEvent`] without any [`serde_json::Value`], so a line takes one
 //! pass and no allocation. Keys, values and node errors are untrusted; serde_json escapes them, so
 //! a line never contains a newline.
 
 use serde::Serialize;
 
-use super::event::{Event, EventType};
-use super::mark::Header;
+use super::event::{EventType, HistoryEvent};
+use super::mark::HistoryHeader;
 
 /// The invocation or completion line of a client operation, borrowed for writing.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -68,12 +68,12 @@ pub struct LineError<'a> {
 }
 
 /// Appends the header to `out` as one JSON line.
-pub fn write_header(out: &mut Vec<u8>, header: &Header) {
+pub fn write_header(out: &mut Vec<u8>, header: &HistoryHeader) {
     write_line(out, header);
 }
 
 /// Appends an arbitrary event, such as a non-client or imported one, as one JSON line.
-pub fn write_event(out: &mut Vec<u8>, event: &Event) {
+pub fn write_event(out: &mut Vec<u8>, event: &HistoryEvent) {
     write_line(out, event);
 }
 
@@ -85,7 +85,7 @@ pub fn write_feed(
     body: &serde_json::Map<String, serde_json::Value>,
 ) {
     #[derive(Serialize)]
-    struct Line<'a> {
+    struct FeedEventLine<'a> {
         index: u64,
         time: u64,
         r#type: &'static str,
@@ -93,7 +93,7 @@ pub fn write_feed(
         #[serde(flatten)]
         body: &'a serde_json::Map<String, serde_json::Value>,
     }
-    write_line(out, &Line { index, time, r#type: "feed", process, body });
+    write_line(out, &FeedEventLine { index, time, r#type: "feed", process, body });
 }
 
 /// Appends an invocation or completion to `out` as one JSON line.

@@ -12,40 +12,40 @@
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::breach::{Words, shown};
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
-use crate::history::value_text::number_of;
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::{OperationPhrases, display_value};
+use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
+use crate::history::value_text::unquote_scalar;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: FUNCTIONS,
-    judge: |object, _| judge(object, false),
-    observes,
-    kept: "kept a constant total, and no balance was negative",
-    unseen: UNSEEN,
-    repeated: None,
+    check: |object, _| check_balances(object, false),
+    is_observation: is_balance_read,
+    valid_message: "kept a constant total, and no balance was negative",
+    vacuous_message: VACUOUS_MESSAGE,
+    count_duplicates: None,
 };
 
-pub(super) static OVERDRAFT: Rule = Rule {
+pub(super) static OVERDRAFT: InvariantRule = InvariantRule {
     functions: FUNCTIONS,
-    judge: |object, _| judge(object, true),
-    observes,
-    kept: "kept a constant total",
-    unseen: UNSEEN,
-    repeated: None,
+    check: |object, _| check_balances(object, true),
+    is_observation: is_balance_read,
+    valid_message: "kept a constant total",
+    vacuous_message: VACUOUS_MESSAGE,
+    count_duplicates: None,
 };
 
 const FUNCTIONS: &[&str] = &["read", "transfer"];
-const UNSEEN: &str = "the balances were never read";
+const VACUOUS_MESSAGE: &str = "the balances were never read";
 
-fn observes(act: &Act<'_>) -> bool {
-    act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL
+fn is_balance_read(op: &TimedOperation<'_>) -> bool {
+    op.f == "read" && op.is_ok() && op.result_id() != ValueId::NULL
 }
 
 /// Summary of the balances that one read returned.
-struct Balances {
+struct BalanceSummary {
     /// Account names, sorted.
     accounts: Vec<String>,
     total: i128,
@@ -55,74 +55,88 @@ struct Balances {
     negative: Option<(String, i64)>,
 }
 
-fn judge(object: &Object<'_>, allows_negative: bool) -> Ruling {
-    let mut reads: Vec<Act<'_>> = object.acts().filter(observes).collect();
-    reads.light_sort_by_key(|read| (read.ended_ns, read.place));
-    let mut first: Option<(Act<'_>, Balances)> = None;
-    let mut doubt = None;
+fn check_balances(object: &ObjectHistory<'_>, allows_negative: bool) -> InvariantResult {
+    let mut reads: Vec<TimedOperation<'_>> =
+        object.non_failed_ops().filter(is_balance_read).collect();
+    reads.light_sort_by_key(|read| (read.end_ns, read.index));
+    let mut first: Option<(TimedOperation<'_>, BalanceSummary)> = None;
+    let mut unknown_reason = None;
     let mut transfers = None;
     for read in reads {
-        let balances = Balances::of(&read.seen_json()).ok_or_else(|| read.doubt())?;
-        let words = || Words::about(object.history, &[read.place]);
+        let balances = BalanceSummary::from_json(&read.result_json())
+            .ok_or_else(|| read.bad_value_reason())?;
+        let phrases = || OperationPhrases::new(object.history, &[read.index]);
         if let Some(account) = &balances.missing {
-            let account = shown(account);
-            let sentence =
-                format!("{} returned no balance for account {account}", words().reader(read.place));
-            return Ok(Some(alone(
+            let account = display_value(account);
+            let explanation = format!(
+                "{} returned no balance for account {account}",
+                phrases().describe_read(read.index)
+            );
+            return Ok(Some(single_read_violation(
                 &read,
                 "is missing an account balance",
-                sentence,
+                explanation,
                 format!("{account} has no balance"),
             )));
         }
         if let Some((account, balance)) = balances.negative.as_ref().filter(|_| !allows_negative) {
-            let sentence = format!(
+            let explanation = format!(
                 "{} returned a balance of {balance} for account {}",
-                words().reader(read.place),
-                shown(account)
+                phrases().describe_read(read.index),
+                display_value(account)
             );
-            let mut breach =
-                alone(&read, "has a negative balance", sentence, format!("{balance} is negative"));
-            breach.because.push(
+            let mut violation = single_read_violation(
+                &read,
+                "has a negative balance",
+                explanation,
+                format!("{balance} is negative"),
+            );
+            violation.notes.push(
                 "if negative balances are allowed, use the model `overdraft-bank`".to_owned(),
             );
-            return Ok(Some(breach));
+            return Ok(Some(violation));
         }
         let Some((first, before)) = &first else {
             first = Some((read, balances));
             continue;
         };
         if balances.total != before.total {
-            return Ok(Some(changed(object, (first, before.total), (&read, balances.total))));
+            return Ok(Some(total_changed_violation(
+                object,
+                (first, before.total),
+                (&read, balances.total),
+            )));
         }
         if balances.accounts != before.accounts
-            && !transfers.get_or_insert_with(|| Transfers::new(object)).explain(before, &balances)
+            && !transfers
+                .get_or_insert_with(|| TransferAccounts::new(object))
+                .explains_account_changes(before, &balances)
         {
-            doubt.get_or_insert_with(|| {
+            unknown_reason.get_or_insert_with(|| {
                 format!(
                     "the reads on lines {} and {} returned the same total but different sets of \
                      accounts; an account may have been opened or closed between them",
-                    first.seen_line(),
-                    read.seen_line()
+                    first.result_line(),
+                    read.result_line()
                 )
             });
         }
     }
-    doubt.map_or(Ok(None), Err)
+    unknown_reason.map_or(Ok(None), Err)
 }
 
 /// The accounts that transfers may have closed (sources) or opened (targets).
 #[derive(Default)]
-struct Transfers {
+struct TransferAccounts {
     sources: BTreeSet<String>,
     targets: BTreeSet<String>,
 }
 
-impl Transfers {
-    fn new(object: &Object<'_>) -> Transfers {
-        let mut transfers = Transfers::default();
-        for act in object.acts().filter(|act| act.f == "transfer") {
-            if let Some([from, to]) = transfer_accounts(&act.argument_json()) {
+impl TransferAccounts {
+    fn new(object: &ObjectHistory<'_>) -> TransferAccounts {
+        let mut transfers = TransferAccounts::default();
+        for op in object.non_failed_ops().filter(|op| op.f == "transfer") {
+            if let Some([from, to]) = transfer_accounts(&op.argument_json()) {
                 transfers.sources.insert(account_name(from).to_owned());
                 transfers.targets.insert(account_name(to).to_owned());
             }
@@ -130,8 +144,8 @@ impl Transfers {
         transfers
     }
 
-    fn explain(&self, before: &Balances, after: &Balances) -> bool {
-        let all_in = |one: &Balances, other: &Balances, named: &BTreeSet<String>| {
+    fn explains_account_changes(&self, before: &BalanceSummary, after: &BalanceSummary) -> bool {
+        let all_in = |one: &BalanceSummary, other: &BalanceSummary, named: &BTreeSet<String>| {
             let mut extra =
                 one.accounts.iter().filter(|it| other.accounts.binary_search(it).is_err());
             extra.all(|account| named.contains(account_name(account)))
@@ -155,52 +169,64 @@ pub(crate) fn transfer_accounts(json: &str) -> Option<[&str; 2]> {
     field("amount").and(Some([field("from")?, field("to")?]))
 }
 
-fn alone(read: &Act<'_>, what: &'static str, sentence: String, heart: String) -> Breach {
-    Breach {
-        what,
-        sentence,
-        because: Vec::new(),
-        exhibits: vec![Exhibit::whole(read.place)],
-        heart: (read.place, heart),
+fn single_read_violation(
+    read: &TimedOperation<'_>,
+    summary: &'static str,
+    explanation: String,
+    label: String,
+) -> InvariantViolation {
+    InvariantViolation {
+        summary,
+        explanation,
+        notes: Vec::new(),
+        witnesses: vec![WitnessOperation::new(read.index)],
+        failing_operation: (read.index, label),
     }
 }
 
-fn changed(object: &Object<'_>, first: (&Act<'_>, i128), then: (&Act<'_>, i128)) -> Breach {
-    let words = Words::about(object.history, &[first.0.place, then.0.place]);
-    Breach {
-        what: "did not keep a constant total",
-        sentence: format!(
+fn total_changed_violation(
+    object: &ObjectHistory<'_>,
+    first: (&TimedOperation<'_>, i128),
+    second: (&TimedOperation<'_>, i128),
+) -> InvariantViolation {
+    let phrases = OperationPhrases::new(object.history, &[first.0.index, second.0.index]);
+    InvariantViolation {
+        summary: "did not keep a constant total",
+        explanation: format!(
             "the balances in {} add up to {}, but those in {} add up to {}",
-            words.reader(first.0.place),
+            phrases.describe_read(first.0.index),
             first.1,
-            words.reader(then.0.place),
-            then.1
+            phrases.describe_read(second.0.index),
+            second.1
         ),
-        because: vec![
+        notes: vec![
             "transfers only move money between accounts, so the total must never change".to_owned(),
         ],
-        exhibits: vec![Exhibit::whole(first.0.place), Exhibit::whole(then.0.place)],
-        heart: (then.0.place, format!("total {}, not {}", then.1, first.1)),
+        witnesses: vec![
+            WitnessOperation::new(first.0.index),
+            WitnessOperation::new(second.0.index),
+        ],
+        failing_operation: (second.0.index, format!("total {}, not {}", second.1, first.1)),
     }
 }
 
 /// A map with non-string keys, as the EDN importer encodes it.
 #[derive(serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-struct OfEdn<'a> {
+struct EdnBalanceMap<'a> {
     #[serde(borrow)]
     map: Vec<(&'a RawValue, &'a RawValue)>,
 }
 
 /// Parses a row like `["a",5]` or `{"account":"a","balance":5}` into account and balance. Returns
 /// `None` if both cells are numbers, since either could be the balance.
-fn row_of_table(json: &str) -> Option<(String, String)> {
+fn parse_table_row(json: &str) -> Option<(String, String)> {
     let cells: Vec<&RawValue> = match serde_json::from_str::<BTreeMap<String, &RawValue>>(json) {
         Ok(fields) => fields.into_values().collect(),
         Err(_) => serde_json::from_str(json).ok()?,
     };
     let [one, other] = <[&RawValue; 2]>::try_from(cells).ok()?.map(RawValue::get);
-    let is_name = |cell: &str| cell.starts_with('"') && number_of(cell).is_none();
+    let is_name = |cell: &str| cell.starts_with('"') && unquote_scalar(cell).is_none();
     match (is_name(one), is_name(other)) {
         (true, false) => Some((one.to_owned(), other.to_owned())),
         (false, true) => Some((other.to_owned(), one.to_owned())),
@@ -208,30 +234,31 @@ fn row_of_table(json: &str) -> Option<(String, String)> {
     }
 }
 
-impl Balances {
+impl BalanceSummary {
     /// Parses `{"a":5}`, `{"map":[[0,5]]}`, `[5]` or table rows; returns `None` for anything else.
-    fn of(json: &str) -> Option<Balances> {
-        let pairs: Vec<(String, &RawValue)> = if let Ok(OfEdn { map }) = serde_json::from_str(json)
+    fn from_json(json: &str) -> Option<BalanceSummary> {
+        let pairs: Vec<(String, &RawValue)> = if let Ok(EdnBalanceMap { map }) =
+            serde_json::from_str(json)
         {
             map.into_iter().map(|(account, balance)| (account.get().to_owned(), balance)).collect()
         } else if let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(json) {
             fields.into_iter().collect()
         } else {
             let list: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-            let row = |(place, row): (usize, &'_ RawValue)| match row.get().as_bytes().first() {
-                Some(b'[' | b'{') => row_of_table(row.get()),
-                _ => Some((place.to_string(), row.get().to_owned())),
+            let row = |(index, row): (usize, &'_ RawValue)| match row.get().as_bytes().first() {
+                Some(b'[' | b'{') => parse_table_row(row.get()),
+                _ => Some((index.to_string(), row.get().to_owned())),
             };
-            return Balances::of_pairs(
+            return BalanceSummary::from_pairs(
                 list.into_iter().enumerate().map(row).collect::<Option<_>>()?,
             );
         };
         let text = |(account, balance): (String, &RawValue)| (account, balance.get().to_owned());
-        Balances::of_pairs(pairs.into_iter().map(text).collect())
+        BalanceSummary::from_pairs(pairs.into_iter().map(text).collect())
     }
 
-    fn of_pairs(pairs: Vec<(String, String)>) -> Option<Balances> {
-        let mut balances = Balances {
+    fn from_pairs(pairs: Vec<(String, String)>) -> Option<BalanceSummary> {
+        let mut balances = BalanceSummary {
             accounts: Vec::with_capacity(pairs.len()),
             total: 0,
             missing: None,
@@ -242,7 +269,7 @@ impl Balances {
                 balances.missing.get_or_insert_with(|| account.clone());
             } else {
                 // Some clients return numbers as text.
-                let balance: i64 = number_of(&balance).unwrap_or(&balance).parse().ok()?;
+                let balance: i64 = unquote_scalar(&balance).unwrap_or(&balance).parse().ok()?;
                 balances.total += i128::from(balance);
                 if balance < 0 {
                     balances.negative.get_or_insert_with(|| (account.clone(), balance));

@@ -8,25 +8,25 @@
 
 use rustc_hash::FxHashMap;
 
-use super::breach::{Words, shown};
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
-use crate::model::Value;
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::{OperationPhrases, display_value};
+use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
+use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["transfer"],
-    judge: |object, _| judge(object),
-    observes: |act| act.is_ok() && movement(act).is_some_and(|(_, amount)| amount < 0),
-    kept: "never paid out more than was deposited",
-    unseen: "no withdrawal succeeded",
-    repeated: None,
+    check: |object, _| check_ledger(object),
+    is_observation: |act| act.is_ok() && parse_transfer(act).is_some_and(|(_, amount)| amount < 0),
+    valid_message: "never paid out more than was deposited",
+    vacuous_message: "no withdrawal succeeded",
+    count_duplicates: None,
 };
 
 /// Returns the transfer's account (null if it names none) and amount.
-fn movement(act: &Act<'_>) -> Option<(Value, i64)> {
-    match act.argument() {
-        Value::Integer(amount) => Some((Value::Null, amount)),
+fn parse_transfer(op: &TimedOperation<'_>) -> Option<(ModelValue, i64)> {
+    match op.argument() {
+        ModelValue::Integer(amount) => Some((ModelValue::Null, amount)),
         pair => {
             let (account, amount) = pair.pair()?;
             Some((account, amount.integer()?))
@@ -34,49 +34,60 @@ fn movement(act: &Act<'_>) -> Option<(Value, i64)> {
     }
 }
 
-fn judge(object: &Object<'_>) -> Ruling {
-    let mut steps = Vec::new();
-    for act in object.acts() {
-        let (account, amount) = movement(&act).ok_or_else(|| act.doubt())?;
+fn check_ledger(object: &ObjectHistory<'_>) -> InvariantResult {
+    let mut events = Vec::new();
+    for op in object.non_failed_ops() {
+        let (account, amount) = parse_transfer(&op).ok_or_else(|| op.bad_value_reason())?;
         if amount >= 0 {
-            steps.push((act.began_ns, false, act.place, account, amount));
-        } else if act.is_ok() {
-            steps.push((act.ended_ns, true, act.place, account, amount));
+            events.push((op.start_ns, false, op.index, account, amount));
+        } else if op.is_ok() {
+            events.push((op.end_ns, true, op.index, account, amount));
         }
     }
     // At equal times deposits come first, because the two operations may have overlapped.
-    steps.light_sort_by_key(|&(time_ns, takes, place, ..)| (time_ns, takes, place));
-    let mut accounts: FxHashMap<Value, (i128, Vec<usize>)> = FxHashMap::default();
-    for (_, _, place, account, amount) in steps {
-        let (balance, places) = accounts.entry(account.clone()).or_default();
-        places.push(place);
+    events
+        .light_sort_by_key(|&(time_ns, is_withdrawal, index, ..)| (time_ns, is_withdrawal, index));
+    let mut accounts: FxHashMap<ModelValue, (i128, Vec<usize>)> = FxHashMap::default();
+    for (_, _, index, account, amount) in events {
+        let (balance, indices) = accounts.entry(account.clone()).or_default();
+        indices.push(index);
         *balance += i128::from(amount);
         if *balance < 0 {
-            return Ok(Some(overdrawn(object, &account, *balance - i128::from(amount), places)));
+            return Ok(Some(overdraft_violation(
+                object,
+                &account,
+                *balance - i128::from(amount),
+                indices,
+            )));
         }
     }
     Ok(None)
 }
 
 /// Builds the violation for the last operation in `indices`, which withdrew more than `balance`.
-fn overdrawn(object: &Object<'_>, account: &Value, rest: i128, places: &[usize]) -> Breach {
-    let words = Words::about(object.history, places);
-    let last = places[places.len() - 1];
-    let taken = object.history.value(object.history.operations[last].argument);
-    let of = match account {
-        Value::Null => String::new(),
-        account => format!(" in account {}", shown(account)),
+fn overdraft_violation(
+    object: &ObjectHistory<'_>,
+    account: &ModelValue,
+    balance: i128,
+    indices: &[usize],
+) -> InvariantViolation {
+    let phrases = OperationPhrases::new(object.history, indices);
+    let last = indices[indices.len() - 1];
+    let transfer = object.history.value(object.history.operations[last].argument);
+    let in_account = match account {
+        ModelValue::Null => String::new(),
+        account => format!(" in account {}", display_value(account)),
     };
-    Breach {
-        what: "paid out more than was deposited",
-        sentence: format!(
-            "transfer {} by {} succeeded at {}, although the balance{of} was at most {rest}",
-            shown(&taken),
-            words.process(last),
-            words.ended(last)
+    InvariantViolation {
+        summary: "paid out more than was deposited",
+        explanation: format!(
+            "transfer {} by {} succeeded at {}, although the balance{in_account} was at most {balance}",
+            display_value(&transfer),
+            phrases.process(last),
+            phrases.completed_at(last)
         ),
-        because: vec!["every account starts with a balance of 0".to_owned()],
-        exhibits: places.iter().copied().map(Exhibit::whole).collect(),
-        heart: (last, format!("balance at most {rest}")),
+        notes: vec!["every account starts with a balance of 0".to_owned()],
+        witnesses: indices.iter().copied().map(WitnessOperation::new).collect(),
+        failing_operation: (last, format!("balance at most {balance}")),
     }
 }

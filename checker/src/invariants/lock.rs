@@ -15,42 +15,42 @@
 
 use std::collections::BTreeMap;
 
-use super::breach::Words;
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::OperationPhrases;
+use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::mark::LEASE_MS;
 use crate::sorting::LightSort as _;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["acquire", "release"],
-    judge: |object, _| judge(object),
-    observes: |act| act.is_ok() && act.f == "acquire",
-    kept: "was held by one client at a time",
-    unseen: "no lock was acquired",
-    repeated: None,
+    check: |object, _| check_mutual_exclusion(object),
+    is_observation: |act| act.is_ok() && act.f == "acquire",
+    valid_message: "was held by one client at a time",
+    vacuous_message: "no lock was acquired",
+    count_duplicates: None,
 };
 
 const NS_PER_MS: i64 = 1_000_000;
 
 /// An interval during which a client certainly holds the lock.
 #[derive(Clone, Copy)]
-struct Hold {
+struct LockHold {
     from_ns: i64,
     until_ns: i64,
     /// Index of the `acquire` that started the hold.
-    acquired: usize,
+    acquire_index: usize,
     /// Index of the operation that ended the hold.
-    left: usize,
+    end_index: usize,
 }
 
-fn judge(object: &Object<'_>) -> Ruling {
-    let mut holds = holds(object);
-    holds.light_sort_by_key(|hold| (hold.from_ns, hold.acquired));
-    let mut longest: Option<Hold> = None;
+fn check_mutual_exclusion(object: &ObjectHistory<'_>) -> InvariantResult {
+    let mut holds = certain_holds(object);
+    holds.light_sort_by_key(|hold| (hold.from_ns, hold.acquire_index));
+    let mut longest: Option<LockHold> = None;
     for hold in holds {
         if let Some(before) = longest.filter(|before| before.until_ns > hold.from_ns) {
-            return Ok(Some(held_by_two(object, before, hold)));
+            return Ok(Some(overlap_violation(object, before, hold)));
         }
         if longest.is_none_or(|longest| longest.until_ns < hold.until_ns) {
             longest = Some(hold);
@@ -59,28 +59,28 @@ fn judge(object: &Object<'_>) -> Ruling {
     Ok(None)
 }
 
-fn holds(object: &Object<'_>) -> Vec<Hold> {
+fn certain_holds(object: &ObjectHistory<'_>) -> Vec<LockHold> {
     let lease_ns = lease_ms(object.history).map(|ms| ms.saturating_mul(NS_PER_MS));
     // A lease duration in the header implies that locks are kept until they expire.
-    let keeps_locks = object.history.is_recorded() || lease_ns.is_some();
-    let mut by_process: BTreeMap<u64, Vec<Act<'_>>> = BTreeMap::new();
-    for act in object.with_failed() {
-        by_process.entry(act.process()).or_default().push(act);
+    let keeps_locks = object.history.is_native() || lease_ns.is_some();
+    let mut by_process: BTreeMap<u64, Vec<TimedOperation<'_>>> = BTreeMap::new();
+    for op in object.ops_including_failed() {
+        by_process.entry(op.process()).or_default().push(op);
     }
     let mut holds = Vec::new();
-    for acts in by_process.values_mut() {
-        acts.light_sort_by_key(|act| act.began_ns);
-        for (act, next) in acts.iter().zip(acts.iter().skip(1)) {
+    for ops in by_process.values_mut() {
+        ops.light_sort_by_key(|op| op.start_ns);
+        for (op, next) in ops.iter().zip(ops.iter().skip(1)) {
             let is_proved = keeps_locks || next.f == "release" && next.is_ok();
-            if act.f != "acquire" || !act.is_ok() || !is_proved {
+            if op.f != "acquire" || !op.is_ok() || !is_proved {
                 continue;
             }
-            let runs_out_ns = lease_ns.map_or(i64::MAX, |lease| act.began_ns.saturating_add(lease));
-            let until_ns = next.began_ns.min(runs_out_ns);
+            let expires_ns = lease_ns.map_or(i64::MAX, |lease| op.start_ns.saturating_add(lease));
+            let until_ns = next.start_ns.min(expires_ns);
             // The lease may have expired before the client learned that it was granted.
-            if act.ended_ns < until_ns {
-                let (acquired, left) = (act.place, next.place);
-                holds.push(Hold { from_ns: act.ended_ns, until_ns, acquired, left });
+            if op.end_ns < until_ns {
+                let (acquire_index, end_index) = (op.index, next.index);
+                holds.push(LockHold { from_ns: op.end_ns, until_ns, acquire_index, end_index });
             }
         }
     }
@@ -91,27 +91,32 @@ fn lease_ms(history: &History) -> Option<i64> {
     history.header.as_ref()?.extra.get(LEASE_MS)?.as_i64()
 }
 
-fn held_by_two(object: &Object<'_>, first: Hold, second: Hold) -> Breach {
-    let places = [first.acquired, first.left, second.acquired, second.left];
-    let words = Words::about(object.history, &places);
-    let (one, other) = (words.process(first.acquired), words.process(second.acquired));
-    let because = lease_ms(object.history).map(|ms| {
+fn overlap_violation(
+    object: &ObjectHistory<'_>,
+    first: LockHold,
+    second: LockHold,
+) -> InvariantViolation {
+    let indices = [first.acquire_index, first.end_index, second.acquire_index, second.end_index];
+    let phrases = OperationPhrases::new(object.history, &indices);
+    let (one, other) =
+        (phrases.process(first.acquire_index), phrases.process(second.acquire_index));
+    let notes = lease_ms(object.history).map(|ms| {
         format!(
             "a lease expires {ms} ms after the lock is acquired, and the first holder's lease had \
              not expired yet"
         )
     });
-    Breach {
-        what: "was held by two clients at once",
-        sentence: format!(
+    InvariantViolation {
+        summary: "was held by two clients at once",
+        explanation: format!(
             "{one} held the lock from {} until {}, but {other} also acquired it in that interval, \
              at {}",
-            words.ended(first.acquired),
-            words.began(first.left),
-            words.ended(second.acquired)
+            phrases.completed_at(first.acquire_index),
+            phrases.invoked_at(first.end_index),
+            phrases.completed_at(second.acquire_index)
         ),
-        because: because.into_iter().collect(),
-        exhibits: places.iter().copied().map(Exhibit::whole).collect(),
-        heart: (second.acquired, format!("{one} held the lock")),
+        notes: notes.into_iter().collect(),
+        witnesses: indices.iter().copied().map(WitnessOperation::new).collect(),
+        failing_operation: (second.acquire_index, format!("{one} held the lock")),
     }
 }

@@ -15,72 +15,73 @@
 //! A log may deliver messages late. Without a final read, the newest unpolled messages are
 //! therefore counted but not reported as lost.
 
-mod calls;
 mod consumers;
 mod cycles;
 mod losses;
 mod messages;
+mod operations;
 
-use self::calls::Calls;
-pub(crate) use self::calls::is_log_transaction;
-use self::messages::Messages;
-use super::breach::Words;
-use super::object::Object;
-use super::{Breach, Exhibit, Rule, Ruling};
+use self::messages::LogMessageIndex;
+use self::operations::ParsedLog;
+pub(crate) use self::operations::is_log_transaction;
+use super::object::ObjectHistory;
+use super::violation::OperationPhrases;
+use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::History;
 
 /// Normalised name of `seek-to-beginning?`, the flag of an `assign` that starts at the first
 /// message.
 pub(crate) const SEEK_TO_BEGINNING: &str = "seektobeginning";
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["send", "poll", "txn", "assign", "subscribe", "crash", "debug-topic-partitions"],
-    judge: |object, _| judge(object),
-    observes: calls::shows_message,
-    kept: "delivered each polled message once, in offset order",
-    unseen: "no message was polled",
-    repeated: None,
+    check: |object, _| check_log(object),
+    is_observation: operations::has_polled_message,
+    valid_message: "delivered each polled message once, in offset order",
+    vacuous_message: "no message was polled",
+    count_duplicates: None,
 };
 
-fn judge(object: &Object<'_>) -> Ruling {
-    let calls = Calls::parse(object)?;
-    let checked = Messages::index(&calls).and_then(|messages| {
+fn check_log(object: &ObjectHistory<'_>) -> InvariantResult {
+    let calls = ParsedLog::parse(object)?;
+    let checked = LogMessageIndex::build(&calls).and_then(|messages| {
         messages::check_producers(&calls)?;
-        let coverage = consumers::check(&calls, &messages)?;
-        cycles::check(&calls, &messages)?;
+        let coverage = consumers::check_consumers(&calls, &messages)?;
+        cycles::check_wr_cycles(&calls, &messages)?;
         Ok((messages, coverage))
     });
     match checked {
-        Ok((messages, coverage)) => losses::check(&calls, &messages, &coverage),
-        Err(breach) => Ok(Some(*breach)),
+        Ok((messages, coverage)) => losses::check_lost_messages(&calls, &messages, &coverage),
+        Err(violation) => Ok(Some(*violation)),
     }
 }
 
 /// Counts the acknowledged messages that no poll returned.
-pub(crate) fn unpolled_messages(history: &History, places: &[u32]) -> usize {
-    let Ok(calls) = Calls::parse(&Object { history, places }) else { return 0 };
-    Messages::index(&calls).map_or(0, |messages| losses::unpolled(&calls, &messages).len())
+pub(crate) fn count_unpolled_messages(history: &History, indices: &[u32]) -> usize {
+    let Ok(calls) = ParsedLog::parse(&ObjectHistory { history, indices }) else { return 0 };
+    LogMessageIndex::build(&calls)
+        .map_or(0, |messages| losses::unpolled_messages(&calls, &messages).len())
 }
 
 /// The output of one log check, or the violation that it found.
-type Checked<T> = Result<T, Box<Breach>>;
+type LogCheckResult<T> = Result<T, Box<InvariantViolation>>;
 
 /// Builds a violation with `operations` as its witnesses. Diagrams mark the last one with `label`.
-fn breach(
+fn build_violation(
     history: &History,
-    what: &'static str,
+    summary: &'static str,
     operations: &[usize],
     label: String,
-    sentence: impl FnOnce(&Words<'_>) -> String,
-) -> Box<Breach> {
+    explain: impl FnOnce(&OperationPhrases<'_>) -> String,
+) -> Box<InvariantViolation> {
     let mut distinct = operations.to_vec();
     distinct.sort_unstable();
     distinct.dedup();
-    Box::new(Breach {
-        what,
-        sentence: sentence(&Words::about(history, &distinct)),
-        because: Vec::new(),
-        exhibits: distinct.into_iter().map(Exhibit::whole).collect(),
-        heart: (operations.last().copied().unwrap_or_default(), label),
+    Box::new(InvariantViolation {
+        summary,
+        explanation: explain(&OperationPhrases::new(history, &distinct)),
+        notes: Vec::new(),
+        witnesses: distinct.into_iter().map(WitnessOperation::new).collect(),
+        failing_operation: (operations.last().copied().unwrap_or_default(), label),
     })
 }

@@ -29,12 +29,11 @@
 //! for its object, or for every object if it has no key.
 
 mod bank;
-mod breach;
+mod counter_results;
 mod ledger;
 mod lock;
 mod log;
 mod long_fork;
-mod numbers;
 pub(crate) mod object;
 mod owned_lock;
 mod queue;
@@ -45,15 +44,16 @@ mod tolerant_counter;
 mod tolerant_set;
 mod unique_ids;
 mod upsert;
+mod violation;
 
 pub(crate) use self::bank::transfer_accounts;
-pub(crate) use self::breach::{Breach, Exhibit};
-pub(crate) use self::log::{SEEK_TO_BEGINNING, is_log_transaction, unpolled_messages};
-pub(crate) use self::numbers::{contradiction, may_be_foreign};
+pub(crate) use self::counter_results::{find_counter_violation, results_may_be_unrelated};
+pub(crate) use self::log::{SEEK_TO_BEGINNING, count_unpolled_messages, is_log_transaction};
 pub(crate) use self::object::has_flag;
-use self::object::{Act, Object};
-pub(crate) use self::owned_lock::{gives_numbers, gives_older_number};
-pub(crate) use self::semaphore::most_held;
+use self::object::{ObjectHistory, TimedOperation};
+pub(crate) use self::owned_lock::{has_fencing_tokens, has_stale_fencing_token};
+pub(crate) use self::semaphore::max_permits_held;
+pub(crate) use self::violation::{InvariantViolation, WitnessOperation};
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::model::ModelChoice;
@@ -63,15 +63,15 @@ pub use crate::linearizability::general::invariant::check;
 
 /// The violation found in an object, if any, or `Err` with the reason why the verdict is unknown
 /// (lower case, no full stop).
-type Ruling = Result<Option<Breach>, String>;
+type InvariantResult = Result<Option<InvariantViolation>, String>;
 
 /// Returns the first violation among `results`, or else the first unknown verdict.
-fn first_breach(rulings: impl Iterator<Item = Ruling>) -> Ruling {
+fn first_violation(results: impl Iterator<Item = InvariantResult>) -> InvariantResult {
     let mut result = Ok(None);
-    for ruling in rulings {
-        match ruling {
-            Ok(Some(_)) => return ruling,
-            Err(_) if result.is_ok() => result = ruling,
+    for next in results {
+        match next {
+            Ok(Some(_)) => return next,
+            Err(_) if result.is_ok() => result = next,
             _ => {}
         }
     }
@@ -79,23 +79,23 @@ fn first_breach(rulings: impl Iterator<Item = Ruling>) -> Ruling {
 }
 
 /// The invariant that one model enforces, with its wording for reports.
-pub(crate) struct Rule {
+pub(crate) struct InvariantRule {
     /// Operation functions (`f`) that the model supports.
     functions: &'static [&'static str],
-    judge: fn(&Object<'_>, ModelChoice) -> Ruling,
+    check: fn(&ObjectHistory<'_>, ModelChoice) -> InvariantResult,
     /// Returns whether an operation's result could have violated the invariant.
-    observes: fn(&Act<'_>) -> bool,
+    is_observation: fn(&TimedOperation<'_>) -> bool,
     /// Report text that follows the object's name when the invariant holds.
-    pub(crate) kept: &'static str,
+    pub(crate) valid_message: &'static str,
     /// Report text for a vacuous history, in which no operation tests the invariant.
-    pub(crate) unseen: &'static str,
+    pub(crate) vacuous_message: &'static str,
     /// Counts duplicate deliveries, for models that allow them.
-    repeated: Option<fn(&Object<'_>) -> usize>,
+    count_duplicates: Option<fn(&ObjectHistory<'_>) -> usize>,
 }
 
-impl Rule {
+impl InvariantRule {
     /// Returns the invariant of a model, or `None` if the model needs a linearizability search.
-    pub(crate) fn of(choice: ModelChoice) -> Option<&'static Rule> {
+    pub(crate) fn for_model(choice: ModelChoice) -> Option<&'static InvariantRule> {
         match choice {
             ModelChoice::UnorderedQueue => Some(&queue::UNORDERED),
             ModelChoice::TotalQueue => Some(&queue::TOTAL),
@@ -129,32 +129,37 @@ impl Rule {
 
     /// Returns whether any of these operations could have violated the invariant. If none could,
     /// the check is vacuous.
-    pub(crate) fn is_observed(&self, history: &History, places: &[u32]) -> bool {
-        Object { history, places }.acts().any(|act| (self.observes)(&act))
+    pub(crate) fn has_observation(&self, history: &History, indices: &[u32]) -> bool {
+        ObjectHistory { history, indices }.non_failed_ops().any(|op| (self.is_observation)(&op))
     }
 
     /// Counts the elements that were dequeued too often, which the model allows but reports
     /// mention.
-    pub(crate) fn repeated(&self, history: &History, places: &[u32]) -> usize {
-        self.repeated.map_or(0, |repeated| repeated(&Object { history, places }))
+    pub(crate) fn duplicate_count(&self, history: &History, indices: &[u32]) -> usize {
+        self.count_duplicates.map_or(0, |count| count(&ObjectHistory { history, indices }))
     }
 
     /// Returns whether the model supports every operation of `history` that did not fail.
-    pub(crate) fn knows(&self, history: &History) -> bool {
-        !history.operations.iter().any(|operation| self.is_foreign(history, operation))
+    pub(crate) fn supports_history(&self, history: &History) -> bool {
+        !history.operations.iter().any(|operation| self.is_unsupported(history, operation))
     }
 
-    pub(crate) fn is_foreign(&self, history: &History, operation: &Operation) -> bool {
+    pub(crate) fn is_unsupported(&self, history: &History, operation: &Operation) -> bool {
         operation.outcome != Outcome::Fail && !self.functions.contains(&history.function(operation))
     }
 
-    pub(crate) fn ruling(&self, object: &Object<'_>, choice: ModelChoice) -> Ruling {
+    pub(crate) fn check_object(
+        &self,
+        object: &ObjectHistory<'_>,
+        choice: ModelChoice,
+    ) -> InvariantResult {
         let operations =
-            object.places.iter().map(|&place| &object.history.operations[place as usize]);
-        let mut foreign = operations.filter(|operation| self.is_foreign(object.history, operation));
-        match foreign.next() {
-            Some(operation) => Err(object::foreign(object.history, operation)),
-            None => (self.judge)(object, choice),
+            object.indices.iter().map(|&index| &object.history.operations[index as usize]);
+        let mut unsupported =
+            operations.filter(|operation| self.is_unsupported(object.history, operation));
+        match unsupported.next() {
+            Some(operation) => Err(object::unsupported_reason(object.history, operation)),
+            None => (self.check)(object, choice),
         }
     }
 }
@@ -162,6 +167,6 @@ impl Rule {
 impl ModelChoice {
     /// Returns whether the model is checked by an invariant instead of a linearizability search.
     pub fn is_invariant(self) -> bool {
-        Rule::of(self).is_some()
+        InvariantRule::for_model(self).is_some()
     }
 }

@@ -3,79 +3,79 @@
 
 use std::borrow::Cow;
 
-use crate::escape::visible;
+use crate::escape::printable;
 use crate::history::History;
 use crate::history::interval::interval;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::model::Value;
+use crate::model::ModelValue;
 
 /// Maximum length of a function name in a message, in characters.
 const FUNCTION_CHARS_MAX: usize = 40;
 
 /// The operations on one object (one key) of a history.
-pub(crate) struct Object<'a> {
+pub(crate) struct ObjectHistory<'a> {
     pub(crate) history: &'a History,
     /// Indices into [`History::operations`].
-    pub(crate) places: &'a [u32],
+    pub(crate) indices: &'a [u32],
 }
 
 /// An operation with the interval in which it may have taken effect.
 #[derive(Clone, Copy)]
-pub(super) struct Act<'a> {
+pub(super) struct TimedOperation<'a> {
     history: &'a History,
     operation: &'a Operation,
-    pub(super) place: usize,
+    pub(super) index: usize,
     /// The operation's function, such as `enqueue`.
     pub(super) f: &'a str,
     /// Earliest time at which the operation can have taken effect.
-    pub(super) began_ns: i64,
+    pub(super) start_ns: i64,
     /// Latest time at which the operation can have taken effect; `i64::MAX` if it is indeterminate.
-    pub(super) ended_ns: i64,
+    pub(super) end_ns: i64,
 }
 
-impl<'a> Object<'a> {
+impl<'a> ObjectHistory<'a> {
     /// Returns the successful and indeterminate operations, in the order of their invocation lines.
-    pub(super) fn acts(&self) -> impl Iterator<Item = Act<'a>> {
-        self.all().filter(|act| act.operation.outcome != Outcome::Fail)
+    pub(super) fn non_failed_ops(&self) -> impl Iterator<Item = TimedOperation<'a>> {
+        self.timed_ops().filter(|op| op.operation.outcome != Outcome::Fail)
     }
 
     /// Returns all operations, including definite failures.
-    pub(super) fn with_failed(&self) -> impl Iterator<Item = Act<'a>> {
-        self.all()
+    pub(super) fn ops_including_failed(&self) -> impl Iterator<Item = TimedOperation<'a>> {
+        self.timed_ops()
     }
 
     /// Returns the first failed operation with function `f` and argument `value`.
-    pub(super) fn refused(&self, f: &str, value: &Value) -> Option<Act<'a>> {
-        self.all().find(|act| {
-            act.operation.outcome == Outcome::Fail && act.f == f && act.argument() == *value
+    pub(super) fn find_failed(&self, f: &str, value: &ModelValue) -> Option<TimedOperation<'a>> {
+        self.timed_ops().find(|op| {
+            op.operation.outcome == Outcome::Fail && op.f == f && op.argument() == *value
         })
     }
 
-    fn all(&self) -> impl Iterator<Item = Act<'a>> {
+    fn timed_ops(&self) -> impl Iterator<Item = TimedOperation<'a>> {
         let history = self.history;
-        self.places.iter().map(move |&place| {
-            let operation = &history.operations[place as usize];
-            let (began_ns, ended_ns) = interval(history, operation);
-            Act {
+        self.indices.iter().map(move |&index| {
+            let operation = &history.operations[index as usize];
+            let (start_ns, end_ns) = interval(history, operation);
+            TimedOperation {
                 history,
                 operation,
-                place: place as usize,
+                index: index as usize,
                 f: history.function(operation),
-                began_ns,
-                ended_ns,
+                start_ns,
+                end_ns,
             }
         })
     }
 
     /// Returns the successful reads that must be complete: the last one, and those marked `final?`.
     /// Each comes with a clause that describes it in an explanation.
-    pub(super) fn final_reads(&self) -> Vec<(Act<'a>, &'static str)> {
-        let reads = || self.acts().filter(|act| act.f == "read" && act.is_ok());
-        let Some(last) = reads().max_by_key(|read| (read.ended_ns, read.seen_line())) else {
+    pub(super) fn final_reads(&self) -> Vec<(TimedOperation<'a>, &'static str)> {
+        let reads = || self.non_failed_ops().filter(|op| op.f == "read" && op.is_ok());
+        let Some(last) = reads().max_by_key(|read| (read.end_ns, read.result_line())) else {
             return Vec::new();
         };
-        let marked = reads().filter(|read| read.place != last.place && read.has_flag("final"));
+        let marked = reads().filter(|read| read.index != last.index && read.has_flag("final"));
         [(last, "which is the last read")]
             .into_iter()
             .chain(marked.map(|it| (it, "which is marked as final")))
@@ -83,7 +83,7 @@ impl<'a> Object<'a> {
     }
 }
 
-impl<'a> Act<'a> {
+impl<'a> TimedOperation<'a> {
     pub(super) fn is_ok(&self) -> bool {
         self.operation.outcome == Outcome::Ok
     }
@@ -102,8 +102,8 @@ impl<'a> Act<'a> {
         self.operation.process
     }
 
-    pub(super) fn argument(&self) -> Value {
-        Value::of(self.history, self.operation.argument)
+    pub(super) fn argument(&self) -> ModelValue {
+        ModelValue::from_id(self.history, self.operation.argument)
     }
 
     /// Returns [`argument`](TimedOperation::argument) as JSON text.
@@ -112,18 +112,18 @@ impl<'a> Act<'a> {
     }
 
     /// Returns the id of the observed value, or [`ValueId::NULL`] if there is none.
-    pub(super) fn seen_id(&self) -> ValueId {
+    pub(super) fn result_id(&self) -> ValueId {
         self.operation.observed().unwrap_or(ValueId::NULL)
     }
 
     /// Returns the observed value, or null if there is none.
-    pub(super) fn seen(&self) -> Value {
-        Value::of(self.history, self.seen_id())
+    pub(super) fn result(&self) -> ModelValue {
+        ModelValue::from_id(self.history, self.result_id())
     }
 
     /// Returns [`result`](TimedOperation::result) as JSON text.
-    pub(super) fn seen_json(&self) -> Cow<'a, str> {
-        self.history.value(self.seen_id())
+    pub(super) fn result_json(&self) -> Cow<'a, str> {
+        self.history.value(self.result_id())
     }
 
     /// Returns whether a flag field such as Jepsen's `final?` is true. Field names are compared by
@@ -132,22 +132,22 @@ impl<'a> Act<'a> {
         has_flag(self.history, self.operation, name)
     }
 
-    pub(super) fn invoked_line(&self) -> u64 {
+    pub(super) fn invoke_line(&self) -> u64 {
         self.operation.invoke_line()
     }
 
     /// Returns the line of the completion, or of the invocation if there is no completion.
-    pub(super) fn seen_line(&self) -> u64 {
+    pub(super) fn result_line(&self) -> u64 {
         self.operation.complete_line().unwrap_or(self.operation.invoke_line())
     }
 
     /// Returns the reason for an unknown verdict when the model cannot interpret this operation's
     /// value.
-    pub(super) fn doubt(&self) -> String {
+    pub(super) fn bad_value_reason(&self) -> String {
         format!(
             "`{}` on line {} has a value that this model cannot interpret",
             self.f,
-            self.seen_line()
+            self.result_line()
         )
     }
 }
@@ -164,7 +164,7 @@ pub(crate) fn has_flag(history: &History, operation: &Operation, name: &str) -> 
 }
 
 /// Returns the reason for an unknown verdict when the model does not support this operation.
-pub(crate) fn foreign(history: &History, operation: &Operation) -> String {
-    let f = visible(history.function(operation), FUNCTION_CHARS_MAX);
+pub(crate) fn unsupported_reason(history: &History, operation: &Operation) -> String {
+    let f = printable(history.function(operation), FUNCTION_CHARS_MAX);
     format!("`{f}` on line {} is not an operation of this model", operation.invoke_line())
 }

@@ -10,23 +10,25 @@
 use rustc_hash::FxHashSet;
 use std::collections::BTreeMap;
 
-use super::breach::Words;
-use super::numbers::{self, Addition};
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling, first_breach};
+use super::counter_results::{self, CounterAddition};
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::OperationPhrases;
+use super::{
+    InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
+};
 use crate::history::values::ValueId;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["add", "inc", "dec", "increment", "decrement", "read"],
-    judge: |object, _| judge(object),
-    observes: |act| {
+    check: |object, _| check_counter(object),
+    is_observation: |act| {
         act.is_ok()
-            && act.seen_id() != ValueId::NULL
-            && (act.f == "read" || act.seen() != act.argument())
+            && act.result_id() != ValueId::NULL
+            && (act.f == "read" || act.result() != act.argument())
     },
-    kept: "equaled the sum of its additions at the last read",
-    unseen: "the counter was never read",
-    repeated: None,
+    valid_message: "equaled the sum of its additions at the last read",
+    vacuous_message: "the counter was never read",
+    count_duplicates: None,
 };
 
 /// Maximum number of subset sums of pending additions to enumerate.
@@ -35,41 +37,45 @@ const SUMS_MAX: usize = 1 << 20;
 /// Maximum number of pending additions that a witness lists individually.
 const LISTED_MAX: usize = 20;
 
-fn judge(object: &Object<'_>) -> Ruling {
-    let additions = numbers::additions(object)?;
-    if let Some(breach) = numbers::of_additions(object, &additions) {
-        return Ok(Some(breach));
+fn check_counter(object: &ObjectHistory<'_>) -> InvariantResult {
+    let additions = counter_results::parse_additions(object)?;
+    if let Some(violation) = counter_results::check_addition_results(object, &additions) {
+        return Ok(Some(violation));
     }
-    first_breach(object.final_reads().iter().map(|read| judge_read(object, &additions, read)))
+    first_violation(
+        object.final_reads().iter().map(|read| check_final_read(object, &additions, read)),
+    )
 }
 
-fn judge_read(
-    object: &Object<'_>,
-    additions: &[Addition<'_>],
-    (read, which): &(Act<'_>, &str),
-) -> Ruling {
-    let seen = i128::from(read.seen().integer().ok_or_else(|| read.doubt())?);
-    let begun = additions.iter().filter(|addition| addition.act.began_ns <= read.ended_ns);
-    let (certain, open): (Vec<&Addition<'_>>, Vec<&Addition<'_>>) =
-        begun.partition(|addition| addition.act.ended_ns < read.began_ns);
+fn check_final_read(
+    object: &ObjectHistory<'_>,
+    additions: &[CounterAddition<'_>],
+    (read, description): &(TimedOperation<'_>, &str),
+) -> InvariantResult {
+    let result = i128::from(read.result().integer().ok_or_else(|| read.bad_value_reason())?);
+    let invoked = additions.iter().filter(|addition| addition.op.start_ns <= read.end_ns);
+    let (certain, pending): (Vec<&CounterAddition<'_>>, Vec<&CounterAddition<'_>>) =
+        invoked.partition(|addition| addition.op.end_ns < read.start_ns);
     let sum: i128 = certain.iter().map(|addition| i128::from(addition.amount)).sum();
-    match is_sum(seen - sum, &open) {
+    match has_subset_sum(result - sum, &pending) {
         Some(true) => Ok(None),
-        Some(false) => Ok(Some(wrong(object, (read, which), sum, &certain, &open))),
+        Some(false) => {
+            Ok(Some(wrong_sum_violation(object, (read, description), sum, &certain, &pending)))
+        }
         None => Err(format!(
             "the read on line {} cannot be checked: so many additions were in progress or had an \
              unknown outcome that the checker cannot try all of their possible sums",
-            read.seen_line()
+            read.result_line()
         )),
     }
 }
 
 /// Returns whether a subset of `pending` adds up to `target`, or `None` if there are too many sums.
-fn is_sum(rest: i128, open: &[&Addition<'_>]) -> Option<bool> {
-    let amounts = || open.iter().map(|addition| i128::from(addition.amount));
+fn has_subset_sum(target: i128, pending: &[&CounterAddition<'_>]) -> Option<bool> {
+    let amounts = || pending.iter().map(|addition| i128::from(addition.amount));
     let least: i128 = amounts().filter(|amount| *amount < 0).sum();
     let most: i128 = amounts().filter(|amount| *amount > 0).sum();
-    if !(least..=most).contains(&rest) {
+    if !(least..=most).contains(&target) {
         return Some(false);
     }
     let mut counts: BTreeMap<i128, i128> = BTreeMap::new();
@@ -89,30 +95,32 @@ fn is_sum(rest: i128, open: &[&Addition<'_>]) -> Option<bool> {
             times *= 2;
         }
     }
-    Some(sums.contains(&rest))
+    Some(sums.contains(&target))
 }
 
-fn wrong(
-    object: &Object<'_>,
-    (read, which): (&Act<'_>, &str),
+fn wrong_sum_violation(
+    object: &ObjectHistory<'_>,
+    (read, description): (&TimedOperation<'_>, &str),
     sum: i128,
-    certain: &[&Addition<'_>],
-    open: &[&Addition<'_>],
-) -> Breach {
-    let words = Words::about(object.history, &[read.place]);
-    let places = |additions: &[&Addition<'_>]| {
-        additions.iter().map(|addition| addition.act.place).collect::<Vec<usize>>()
+    certain: &[&CounterAddition<'_>],
+    pending: &[&CounterAddition<'_>],
+) -> InvariantViolation {
+    let phrases = OperationPhrases::new(object.history, &[read.index]);
+    let indices = |additions: &[&CounterAddition<'_>]| {
+        additions.iter().map(|addition| addition.op.index).collect::<Vec<usize>>()
     };
-    let mut exhibits: Vec<Exhibit> = vec![Exhibit::whole(read.place)];
-    exhibits.extend(Exhibit::sum(places(certain)));
-    if open.len() <= LISTED_MAX {
-        exhibits.extend(places(open).into_iter().map(Exhibit::whole));
+    let mut witnesses: Vec<WitnessOperation> = vec![WitnessOperation::new(read.index)];
+    witnesses.extend(WitnessOperation::from_additions(indices(certain)));
+    if pending.len() <= LISTED_MAX {
+        witnesses.extend(indices(pending).into_iter().map(WitnessOperation::new));
     } else {
-        let (less, more): (Vec<&Addition<'_>>, Vec<&Addition<'_>>) =
-            open.iter().partition(|addition| addition.amount < 0);
-        exhibits.extend([less, more].iter().filter_map(|part| Exhibit::sum(places(part))));
+        let (less, more): (Vec<&CounterAddition<'_>>, Vec<&CounterAddition<'_>>) =
+            pending.iter().partition(|addition| addition.amount < 0);
+        witnesses.extend(
+            [less, more].iter().filter_map(|part| WitnessOperation::from_additions(indices(part))),
+        );
     }
-    let because = match open.len() {
+    let notes = match pending.len() {
         0 => Vec::new(),
         1 => vec![
             "1 other addition may or may not have taken effect, but neither case explains the \
@@ -124,16 +132,16 @@ fn wrong(
              explains the value read"
         )],
     };
-    Breach {
-        what: "has the wrong final value",
-        sentence: format!(
-            "{}, {which}, returned {}, although the additions acknowledged before it began add up \
+    InvariantViolation {
+        summary: "has the wrong final value",
+        explanation: format!(
+            "{}, {description}, returned {}, although the additions acknowledged before it began add up \
              to {sum}",
-            words.reader(read.place),
-            read.seen()
+            phrases.describe_read(read.index),
+            read.result()
         ),
-        because,
-        exhibits,
-        heart: (read.place, format!("additions total {sum}")),
+        notes,
+        witnesses,
+        failing_operation: (read.index, format!("additions total {sum}")),
     }
 }

@@ -12,194 +12,224 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::breach::{Words, counted, shown};
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling, first_breach};
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::{OperationPhrases, display_value, pluralise};
+use super::{
+    InvariantResult, InvariantRule, InvariantViolation, WitnessOperation, first_violation,
+};
 use crate::history::values::ValueId;
-use crate::model::Value;
+use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["add", "broadcast", "read"],
-    judge: |object, _| judge(object),
-    observes: |act| act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL,
-    kept: "contained every acknowledged element at the last read, and no unexpected element",
-    unseen: "the set was never read",
-    repeated: None,
+    check: |object, _| check_set(object),
+    is_observation: |act| act.f == "read" && act.is_ok() && act.result_id() != ValueId::NULL,
+    valid_message: "contained every acknowledged element at the last read, and no unexpected element",
+    vacuous_message: "the set was never read",
+    count_duplicates: None,
 };
 
-pub(super) static FULL: Rule = Rule {
-    judge: |object, _| judge_full(object),
-    kept: "contained every acknowledged or previously read element at the last read, and no \
+pub(super) static FULL: InvariantRule = InvariantRule {
+    check: |object, _| check_set_full(object),
+    valid_message: "contained every acknowledged or previously read element at the last read, and no \
          unexpected element",
     ..RULE
 };
 
 const ADDS: [&str; 2] = ["add", "broadcast"];
 
-fn is_add(act: &Act<'_>) -> bool {
-    ADDS.contains(&act.f)
+fn is_add(op: &TimedOperation<'_>) -> bool {
+    ADDS.contains(&op.f)
 }
 
-fn judge_full(object: &Object<'_>) -> Ruling {
-    if let Some(breach) = judge(object)? {
-        return Ok(Some(breach));
+fn check_set_full(object: &ObjectHistory<'_>) -> InvariantResult {
+    if let Some(violation) = check_set(object)? {
+        return Ok(Some(violation));
     }
-    let mut reads: Vec<Act<'_>> = object.acts().filter(|act| (RULE.observes)(act)).collect();
-    reads.light_sort_by_key(|read| (read.ended_ns, read.seen_line()));
+    let mut reads: Vec<TimedOperation<'_>> =
+        object.non_failed_ops().filter(|op| (RULE.is_observation)(op)).collect();
+    reads.light_sort_by_key(|read| (read.end_ns, read.result_line()));
     let Some(last) = reads.last() else { return Ok(None) };
-    let members = |read: &Act<'_>| read.seen().members().ok_or_else(|| read.doubt());
+    let members =
+        |read: &TimedOperation<'_>| read.result().members().ok_or_else(|| read.bad_value_reason());
     let mut finals = vec![(*last, "which is the last read")];
-    let is_other = |(read, _): &(Act<'_>, &str)| read.place != last.place && (RULE.observes)(read);
+    let is_other = |(read, _): &(TimedOperation<'_>, &str)| {
+        read.index != last.index && (RULE.is_observation)(read)
+    };
     finals.extend(object.final_reads().into_iter().filter(is_other));
-    let mut kept: Vec<FxHashSet<Value>> = Vec::new();
+    let mut final_members: Vec<FxHashSet<ModelValue>> = Vec::new();
     for (read, _) in &finals {
-        kept.push(members(read)?.into_iter().collect());
+        final_members.push(members(read)?.into_iter().collect());
     }
-    let mut begun: FxHashMap<Value, i64> = FxHashMap::default();
-    for add in object.acts().filter(is_add) {
-        let began_ns = begun.entry(add.argument()).or_insert(add.began_ns);
-        *began_ns = add.began_ns.min(*began_ns);
+    let mut first_add_ns: FxHashMap<ModelValue, i64> = FxHashMap::default();
+    for add in object.non_failed_ops().filter(is_add) {
+        let start_ns = first_add_ns.entry(add.argument()).or_insert(add.start_ns);
+        *start_ns = add.start_ns.min(*start_ns);
     }
     for read in &reads {
         let mut known = FxHashSet::default();
         for element in members(read)? {
-            if begun.get(&element).is_none_or(|&began_ns| began_ns > read.ended_ns) {
-                return Ok(Some(never_added(object, read, "", &element)));
+            if first_add_ns.get(&element).is_none_or(|&start_ns| start_ns > read.end_ns) {
+                return Ok(Some(unexpected_element_violation(object, read, "", &element)));
             }
-            for (last, kept) in finals.iter().zip(&kept) {
-                if read.ended_ns < last.0.began_ns && !kept.contains(&element) {
-                    return Ok(Some(forgotten(object, last, read, &element)));
+            for (last, final_members) in finals.iter().zip(&final_members) {
+                if read.end_ns < last.0.start_ns && !final_members.contains(&element) {
+                    return Ok(Some(vanished_element_violation(object, last, read, &element)));
                 }
             }
             if let Some(element) = known.replace(element) {
-                return Ok(Some(listed_twice(object, read, &element)));
+                return Ok(Some(duplicate_element_violation(object, read, &element)));
             }
         }
     }
     Ok(None)
 }
 
-fn forgotten(
-    object: &Object<'_>,
-    (last, which): &(Act<'_>, &str),
-    read: &Act<'_>,
-    element: &Value,
-) -> Breach {
-    let words = Words::about(object.history, &[read.place, last.place]);
-    let name = shown(element);
-    let add = object.acts().find(|act| is_add(act) && act.argument() == *element);
-    let exhibits = add.into_iter().map(|add| Exhibit::whole(add.place)).chain([
-        Exhibit::with_items(read.place, &[element.to_string()]),
-        Exhibit::with_items(last.place, &[]),
+fn vanished_element_violation(
+    object: &ObjectHistory<'_>,
+    (last, description): &(TimedOperation<'_>, &str),
+    read: &TimedOperation<'_>,
+    element: &ModelValue,
+) -> InvariantViolation {
+    let phrases = OperationPhrases::new(object.history, &[read.index, last.index]);
+    let name = display_value(element);
+    let add = object.non_failed_ops().find(|op| is_add(op) && op.argument() == *element);
+    let witnesses = add.into_iter().map(|add| WitnessOperation::new(add.index)).chain([
+        WitnessOperation::with_items(read.index, &[element.to_string()]),
+        WitnessOperation::with_items(last.index, &[]),
     ]);
-    Breach {
-        what: "lost an element",
-        sentence: format!(
-            "{}, {which}, is missing {name}, although {} had returned that element",
-            words.reader(last.place),
-            words.reader(read.place)
+    InvariantViolation {
+        summary: "lost an element",
+        explanation: format!(
+            "{}, {description}, is missing {name}, although {} had returned that element",
+            phrases.describe_read(last.index),
+            phrases.describe_read(read.index)
         ),
-        because: Vec::new(),
-        exhibits: exhibits.collect(),
-        heart: (last.place, format!("{name} was read earlier")),
+        notes: Vec::new(),
+        witnesses: witnesses.collect(),
+        failing_operation: (last.index, format!("{name} was read earlier")),
     }
 }
 
-fn listed_twice(object: &Object<'_>, read: &Act<'_>, element: &Value) -> Breach {
-    let words = Words::about(object.history, &[read.place]);
-    let (name, json) = (shown(element), element.to_string());
-    Breach {
-        what: "contains the same element twice",
-        sentence: format!("{} returned {name} twice", words.reader(read.place)),
-        because: Vec::new(),
-        exhibits: vec![Exhibit::with_items(read.place, &[json.clone(), json])],
-        heart: (read.place, format!("{name} appears twice")),
+fn duplicate_element_violation(
+    object: &ObjectHistory<'_>,
+    read: &TimedOperation<'_>,
+    element: &ModelValue,
+) -> InvariantViolation {
+    let phrases = OperationPhrases::new(object.history, &[read.index]);
+    let (name, json) = (display_value(element), element.to_string());
+    InvariantViolation {
+        summary: "contains the same element twice",
+        explanation: format!("{} returned {name} twice", phrases.describe_read(read.index)),
+        notes: Vec::new(),
+        witnesses: vec![WitnessOperation::with_items(read.index, &[json.clone(), json])],
+        failing_operation: (read.index, format!("{name} appears twice")),
     }
 }
 
-fn judge(object: &Object<'_>) -> Ruling {
-    let is_nameless = |act: &Act<'_>| is_add(act) && act.argument() == Value::Null;
-    if let Some(add) = object.acts().find(is_nameless) {
-        return Err(add.doubt());
+fn check_set(object: &ObjectHistory<'_>) -> InvariantResult {
+    let is_null_add = |op: &TimedOperation<'_>| is_add(op) && op.argument() == ModelValue::Null;
+    if let Some(add) = object.non_failed_ops().find(is_null_add) {
+        return Err(add.bad_value_reason());
     }
-    first_breach(object.final_reads().into_iter().map(|read| judge_read(object, read)))
+    first_violation(object.final_reads().into_iter().map(|read| check_final_read(object, read)))
 }
 
-fn judge_read(object: &Object<'_>, (read, which): (Act<'_>, &str)) -> Ruling {
-    let adds = || object.acts().filter(is_add);
-    let is_acknowledged = |add: &Act<'_>| add.ended_ns < read.began_ns;
-    let seen = read.seen();
-    if seen == Value::Null {
+fn check_final_read(
+    object: &ObjectHistory<'_>,
+    (read, description): (TimedOperation<'_>, &str),
+) -> InvariantResult {
+    let adds = || object.non_failed_ops().filter(is_add);
+    let is_acknowledged = |add: &TimedOperation<'_>| add.end_ns < read.start_ns;
+    let result = read.result();
+    if result == ModelValue::Null {
         // Null means either an empty set or a client that does not record its result.
-        let is_doubtful = adds().any(|add| is_acknowledged(&add));
-        let reason =
-            || format!("the read on line {}, {which}, has no recorded result", read.seen_line());
-        return if is_doubtful { Err(reason()) } else { Ok(None) };
+        let is_ambiguous = adds().any(|add| is_acknowledged(&add));
+        let reason = || {
+            format!(
+                "the read on line {}, {description}, has no recorded result",
+                read.result_line()
+            )
+        };
+        return if is_ambiguous { Err(reason()) } else { Ok(None) };
     }
-    let members: FxHashSet<Value> =
-        seen.members().ok_or_else(|| read.doubt())?.into_iter().collect();
-    let lost: Vec<Act<'_>> =
+    let members: FxHashSet<ModelValue> =
+        result.members().ok_or_else(|| read.bad_value_reason())?.into_iter().collect();
+    let lost: Vec<TimedOperation<'_>> =
         adds().filter(|add| is_acknowledged(add) && !members.contains(&add.argument())).collect();
-    if let Some(first) = lost.iter().min_by_key(|add| (add.ended_ns, add.place)) {
-        return Ok(Some(missing(object, (&read, which), first, lost.len() - 1)));
+    if let Some(first) = lost.iter().min_by_key(|add| (add.end_ns, add.index)) {
+        return Ok(Some(lost_add_violation(object, (&read, description), first, lost.len() - 1)));
     }
-    let begun: FxHashSet<Value> =
-        adds().filter(|add| add.began_ns <= read.ended_ns).map(|add| add.argument()).collect();
-    let strange = members.into_iter().filter(|member| !begun.contains(member)).min();
-    Ok(strange.map(|element| never_added(object, &read, &format!(", {which},"), &element)))
+    let invoked: FxHashSet<ModelValue> =
+        adds().filter(|add| add.start_ns <= read.end_ns).map(|add| add.argument()).collect();
+    let unexpected = members.into_iter().filter(|member| !invoked.contains(member)).min();
+    Ok(unexpected.map(|element| {
+        unexpected_element_violation(object, &read, &format!(", {description},"), &element)
+    }))
 }
 
-fn missing(
-    object: &Object<'_>,
-    (read, which): (&Act<'_>, &str),
-    add: &Act<'_>,
+fn lost_add_violation(
+    object: &ObjectHistory<'_>,
+    (read, description): (&TimedOperation<'_>, &str),
+    add: &TimedOperation<'_>,
     others: usize,
-) -> Breach {
-    let words = Words::about(object.history, &[read.place, add.place]);
-    let name = shown(&add.argument());
+) -> InvariantViolation {
+    let phrases = OperationPhrases::new(object.history, &[read.index, add.index]);
+    let name = display_value(&add.argument());
     let others = (others > 0).then(|| {
-        format!("the same read is also missing {}", counted(others, "other acknowledged element"))
+        format!("the same read is also missing {}", pluralise(others, "other acknowledged element"))
     });
-    Breach {
-        what: "lost an element",
-        sentence: format!(
-            "{}, {which}, is missing {name}, although {} had finished adding that element at {}",
-            words.reader(read.place),
-            words.process(add.place),
-            words.ended(add.place)
+    InvariantViolation {
+        summary: "lost an element",
+        explanation: format!(
+            "{}, {description}, is missing {name}, although {} had finished adding that element at {}",
+            phrases.describe_read(read.index),
+            phrases.process(add.index),
+            phrases.completed_at(add.index)
         ),
-        because: others.into_iter().collect(),
-        exhibits: vec![Exhibit::whole(add.place), Exhibit::with_items(read.place, &[])],
-        heart: (read.place, format!("{name} is missing")),
+        notes: others.into_iter().collect(),
+        witnesses: vec![
+            WitnessOperation::new(add.index),
+            WitnessOperation::with_items(read.index, &[]),
+        ],
+        failing_operation: (read.index, format!("{name} is missing")),
     }
 }
 
 /// `description` is a clause that says which read this is, or empty.
-fn never_added(object: &Object<'_>, read: &Act<'_>, place: &str, element: &Value) -> Breach {
-    let refused = ADDS.iter().find_map(|f| object.refused(f, element));
-    let later = object.acts().find(|act| is_add(act) && act.argument() == *element);
-    let related = refused.or(later).map(|add| add.place);
-    let places: Vec<usize> = related.into_iter().chain([read.place]).collect();
-    let words = Words::about(object.history, &places);
-    let name = shown(element);
-    let why = match (refused, later) {
+fn unexpected_element_violation(
+    object: &ObjectHistory<'_>,
+    read: &TimedOperation<'_>,
+    description: &str,
+    element: &ModelValue,
+) -> InvariantViolation {
+    let failed = ADDS.iter().find_map(|f| object.find_failed(f, element));
+    let later = object.non_failed_ops().find(|op| is_add(op) && op.argument() == *element);
+    let related = failed.or(later).map(|add| add.index);
+    let indices: Vec<usize> = related.into_iter().chain([read.index]).collect();
+    let phrases = OperationPhrases::new(object.history, &indices);
+    let name = display_value(element);
+    let why = match (failed, later) {
         (Some(add), _) => {
-            format!("although the add of that element by {} had failed", words.process(add.place))
+            format!("although the add of that element by {} had failed", phrases.process(add.index))
         }
         (None, Some(add)) => format!(
             "before {} began to add it at {}",
-            words.process(add.place),
-            words.began(add.place)
+            phrases.process(add.index),
+            phrases.invoked_at(add.index)
         ),
         (None, None) => "which no client added".to_owned(),
     };
-    let of_read = Exhibit::with_items(read.place, &[element.to_string()]);
-    Breach {
-        what: "contains an element that was never added",
-        sentence: format!("{}{place} returned {name}, {why}", words.reader(read.place)),
-        because: Vec::new(),
-        exhibits: related.into_iter().map(Exhibit::whole).chain([of_read]).collect(),
-        heart: (read.place, format!("{name} was never added")),
+    let read_witness = WitnessOperation::with_items(read.index, &[element.to_string()]);
+    InvariantViolation {
+        summary: "contains an element that was never added",
+        explanation: format!(
+            "{}{description} returned {name}, {why}",
+            phrases.describe_read(read.index)
+        ),
+        notes: Vec::new(),
+        witnesses: related.into_iter().map(WitnessOperation::new).chain([read_witness]).collect(),
+        failing_operation: (read.index, format!("{name} was never added")),
     }
 }

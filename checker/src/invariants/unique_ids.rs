@@ -5,45 +5,47 @@
 
 use rustc_hash::FxHashMap;
 
-use super::breach::{Words, shown};
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::{OperationPhrases, display_value};
+use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["generate"],
-    judge: |object, _| judge(object),
-    observes: |act| act.is_ok(),
-    kept: "returned no duplicate id",
-    unseen: "no id was generated",
-    repeated: None,
+    check: |object, _| check_unique_ids(object),
+    is_observation: |act| act.is_ok(),
+    valid_message: "returned no duplicate id",
+    vacuous_message: "no id was generated",
+    count_duplicates: None,
 };
 
-fn judge(object: &Object<'_>) -> Ruling {
-    let mut given: Vec<Act<'_>> = object.acts().filter(Act::is_ok).collect();
-    if let Some(silent) = given.iter().find(|act| act.seen_id() == ValueId::NULL) {
-        return Err(format!("`generate` on line {} has no recorded id", silent.seen_line()));
+fn check_unique_ids(object: &ObjectHistory<'_>) -> InvariantResult {
+    let mut generated: Vec<TimedOperation<'_>> =
+        object.non_failed_ops().filter(TimedOperation::is_ok).collect();
+    if let Some(without_id) = generated.iter().find(|op| op.result_id() == ValueId::NULL) {
+        return Err(format!("`generate` on line {} has no recorded id", without_id.result_line()));
     }
     // Sort by completion, so that the earliest duplicate is reported.
-    given.light_sort_by_key(|act| (act.ended_ns, act.place));
+    generated.light_sort_by_key(|op| (op.end_ns, op.index));
     let mut owners: FxHashMap<ValueId, usize> = FxHashMap::default();
-    let twice = given.iter().find_map(|act| Some((owners.insert(act.seen_id(), act.place)?, act)));
+    let twice =
+        generated.iter().find_map(|op| Some((owners.insert(op.result_id(), op.index)?, op)));
     Ok(twice.map(|(first, second)| {
-        let words = Words::about(object.history, &[first, second.place]);
-        let id = shown(&second.seen());
-        Breach {
-            what: "returned the same id twice",
-            sentence: format!(
+        let phrases = OperationPhrases::new(object.history, &[first, second.index]);
+        let id = display_value(&second.result());
+        InvariantViolation {
+            summary: "returned the same id twice",
+            explanation: format!(
                 "{} received the id {id} at {}, and {} received the same id at {}",
-                words.process(first),
-                words.ended(first),
-                words.process(second.place),
-                words.ended(second.place)
+                phrases.process(first),
+                phrases.completed_at(first),
+                phrases.process(second.index),
+                phrases.completed_at(second.index)
             ),
-            because: Vec::new(),
-            exhibits: vec![Exhibit::whole(first), Exhibit::whole(second.place)],
-            heart: (second.place, format!("{id} already issued")),
+            notes: Vec::new(),
+            witnesses: vec![WitnessOperation::new(first), WitnessOperation::new(second.index)],
+            failing_operation: (second.index, format!("{id} already issued")),
         }
     }))
 }

@@ -7,45 +7,52 @@
 
 use rustc_hash::FxHashMap;
 
-use super::breach::{Words, shown};
-use super::object::{Act, Object};
-use super::{Breach, Exhibit, Rule, Ruling};
+use super::object::{ObjectHistory, TimedOperation};
+use super::violation::{OperationPhrases, display_value};
+use super::{InvariantResult, InvariantRule, InvariantViolation, WitnessOperation};
 use crate::history::values::ValueId;
-use crate::model::Value;
+use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
 
-pub(super) static RULE: Rule = Rule {
+pub(super) static RULE: InvariantRule = InvariantRule {
     functions: &["upsert", "read"],
-    judge: |object, _| judge(object),
-    observes: |act| act.f == "read" && act.is_ok() && act.seen_id() != ValueId::NULL,
-    kept: "created no duplicate record",
-    unseen: "the records were never read",
-    repeated: None,
+    check: |object, _| check_upserts(object),
+    is_observation: |act| act.f == "read" && act.is_ok() && act.result_id() != ValueId::NULL,
+    valid_message: "created no duplicate record",
+    vacuous_message: "the records were never read",
+    count_duplicates: None,
 };
 
-fn judge(object: &Object<'_>) -> Ruling {
+fn check_upserts(object: &ObjectHistory<'_>) -> InvariantResult {
     // Several upserts may return the same id. Keep the first one for each distinct argument.
-    let mut makers: FxHashMap<Value, Vec<Act<'_>>> = FxHashMap::default();
-    for upsert in object.acts().filter(|act| act.f == "upsert" && act.is_ok()) {
+    let mut upserts_by_id: FxHashMap<ModelValue, Vec<TimedOperation<'_>>> = FxHashMap::default();
+    for upsert in object.non_failed_ops().filter(|op| op.f == "upsert" && op.is_ok()) {
         // A result that only echoes the argument is not an id.
-        if upsert.seen_id() != ValueId::NULL && upsert.seen() != upsert.argument() {
-            let makers = makers.entry(upsert.seen()).or_default();
-            if makers.iter().all(|other| other.argument() != upsert.argument()) {
-                makers.push(upsert);
+        if upsert.result_id() != ValueId::NULL && upsert.result() != upsert.argument() {
+            let upserts_by_id = upserts_by_id.entry(upsert.result()).or_default();
+            if upserts_by_id.iter().all(|other| other.argument() != upsert.argument()) {
+                upserts_by_id.push(upsert);
             }
         }
     }
-    let mut reads: Vec<Act<'_>> = object.acts().filter(|act| (RULE.observes)(act)).collect();
-    reads.light_sort_by_key(|read| (read.ended_ns, read.place));
+    let mut reads: Vec<TimedOperation<'_>> =
+        object.non_failed_ops().filter(|op| (RULE.is_observation)(op)).collect();
+    reads.light_sort_by_key(|read| (read.end_ns, read.index));
     for read in reads {
-        let ids = read.seen().members().ok_or_else(|| read.doubt())?;
-        let mut made: FxHashMap<Value, (&Value, &Act<'_>)> = FxHashMap::default();
+        let ids = read.result().members().ok_or_else(|| read.bad_value_reason())?;
+        let mut id_by_argument: FxHashMap<ModelValue, (&ModelValue, &TimedOperation<'_>)> =
+            FxHashMap::default();
         for id in &ids {
-            for upsert in makers.get(id).into_iter().flatten() {
-                if let Some((first, by)) = made.insert(upsert.argument(), (id, upsert))
+            for upsert in upserts_by_id.get(id).into_iter().flatten() {
+                if let Some((first, by)) = id_by_argument.insert(upsert.argument(), (id, upsert))
                     && first != id
                 {
-                    return Ok(Some(made_twice(object, &read, (first, by), (id, upsert))));
+                    return Ok(Some(duplicate_record_violation(
+                        object,
+                        &read,
+                        (first, by),
+                        (id, upsert),
+                    )));
                 }
             }
         }
@@ -53,31 +60,31 @@ fn judge(object: &Object<'_>) -> Ruling {
     Ok(None)
 }
 
-fn made_twice(
-    object: &Object<'_>,
-    read: &Act<'_>,
-    first: (&Value, &Act<'_>),
-    second: (&Value, &Act<'_>),
-) -> Breach {
-    let places = [first.1.place, second.1.place, read.place];
-    let words = Words::about(object.history, &places);
-    let (one, other) = (shown(first.0), shown(second.0));
-    let exhibits = vec![
-        Exhibit::whole(places[0]),
-        Exhibit::whole(places[1]),
-        Exhibit::with_items(read.place, &[first.0.to_string(), second.0.to_string()]),
+fn duplicate_record_violation(
+    object: &ObjectHistory<'_>,
+    read: &TimedOperation<'_>,
+    first: (&ModelValue, &TimedOperation<'_>),
+    second: (&ModelValue, &TimedOperation<'_>),
+) -> InvariantViolation {
+    let indices = [first.1.index, second.1.index, read.index];
+    let phrases = OperationPhrases::new(object.history, &indices);
+    let (one, other) = (display_value(first.0), display_value(second.0));
+    let witnesses = vec![
+        WitnessOperation::new(indices[0]),
+        WitnessOperation::new(indices[1]),
+        WitnessOperation::with_items(read.index, &[first.0.to_string(), second.0.to_string()]),
     ];
-    Breach {
-        what: "contains a duplicate record",
-        sentence: format!(
+    InvariantViolation {
+        summary: "contains a duplicate record",
+        explanation: format!(
             "{} returned two records for the same upsert: {} had received the id {one}, and {} \
              the id {other}",
-            words.reader(read.place),
-            words.process(places[0]),
-            words.process(places[1])
+            phrases.describe_read(read.index),
+            phrases.process(indices[0]),
+            phrases.process(indices[1])
         ),
-        because: Vec::new(),
-        exhibits,
-        heart: (read.place, "expected one record".to_owned()),
+        notes: Vec::new(),
+        witnesses,
+        failing_operation: (read.index, "expected one record".to_owned()),
     }
 }

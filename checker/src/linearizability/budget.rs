@@ -22,7 +22,7 @@ impl Default for Budget {
 
 /// Reason why a search stopped without a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum SearchCutoff {
     /// The search reached this value of [`Budget::configurations`].
     Configurations(u64),
     /// The search reached this value of [`Budget::bytes`].
@@ -32,113 +32,123 @@ pub enum Ended {
     Stopped,
 }
 
-impl std::fmt::Display for Ended {
+impl std::fmt::Display for SearchCutoff {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Ended::Configurations(count) => {
+            SearchCutoff::Configurations(count) => {
                 write!(f, "the search reached its limit of {count} configurations (search states)")
             }
-            Ended::Bytes(bytes) => {
+            SearchCutoff::Bytes(bytes) => {
                 write!(f, "the search reached its memory limit of {bytes} bytes")
             }
-            Ended::Stopped => f.write_str("the check was stopped"),
+            SearchCutoff::Stopped => f.write_str("the check was stopped"),
         }
     }
 }
 
 /// Callback that a search polls; returning true cancels the search.
-pub type Stop<'a> = &'a (dyn Fn() -> bool + Sync);
+pub type SearchStopCallback<'a> = &'a (dyn Fn() -> bool + Sync);
 
 /// Tracks how much of a budget a search has used.
 #[derive(Clone)]
-pub(super) struct Meter<'a> {
+pub(super) struct BudgetMeter<'a> {
     budget: Budget,
     spent: Cell<u64>,
     /// Bytes already in use for the whole duration of the search.
-    kept: u64,
-    stop: Option<Stop<'a>>,
+    reserved_bytes: u64,
+    stop: Option<SearchStopCallback<'a>>,
 }
 
 /// Units of work between two polls of the stop callback: about a millisecond.
-const UNITS_PER_STOP: u64 = 1_024;
+const UNITS_PER_POLL: u64 = 1_024;
 
 /// Number of configurations that a search visits in about half a second.
-const HALF_A_SECOND: u64 = 1_000_000;
+const SHRINK_CONFIGURATIONS_MIN: u64 = 1_000_000;
 
 /// Number of comparisons that cost as much as visiting one configuration.
 const COMPARISONS_PER_UNIT: u64 = 64;
 
-impl<'a> Meter<'a> {
-    pub(super) fn of(budget: Budget, stop: Option<Stop<'a>>) -> Meter<'a> {
-        Meter::keeping(budget, stop, 0)
+impl<'a> BudgetMeter<'a> {
+    pub(super) fn new(budget: Budget, stop: Option<SearchStopCallback<'a>>) -> BudgetMeter<'a> {
+        BudgetMeter::with_reserved_bytes(budget, stop, 0)
     }
 
     /// Creates a meter for a caller that already holds `reserved_bytes` of the memory budget.
-    pub(super) fn keeping(budget: Budget, stop: Option<Stop<'a>>, kept: u64) -> Meter<'a> {
-        Meter { budget, spent: Cell::new(0), kept, stop }
+    pub(super) fn with_reserved_bytes(
+        budget: Budget,
+        stop: Option<SearchStopCallback<'a>>,
+        reserved_bytes: u64,
+    ) -> BudgetMeter<'a> {
+        BudgetMeter { budget, spent: Cell::new(0), reserved_bytes, stop }
     }
 
     /// Returns a fresh meter whose limit is capped at `configurations`.
-    pub(super) fn at_most(&self, configurations: u64) -> Meter<'a> {
+    pub(super) fn with_limit(&self, configurations: u64) -> BudgetMeter<'a> {
         let budget = Budget {
             configurations: self.budget.configurations.min(configurations),
             ..self.budget
         };
-        Meter::keeping(budget, self.stop, self.kept)
+        BudgetMeter::with_reserved_bytes(budget, self.stop, self.reserved_bytes)
     }
 
     /// Returns a fresh meter for at most `configurations` of this meter's remaining budget.
-    pub(super) fn part(&self, configurations: u64) -> Meter<'a> {
-        self.at_most(self.left().min(configurations))
+    pub(super) fn sub_meter(&self, configurations: u64) -> BudgetMeter<'a> {
+        self.with_limit(self.remaining().min(configurations))
     }
 
     /// Returns a meter for shrinking a counterexample: a tenth of the work spent so far, plus half
     /// a second.
-    pub(super) fn for_shrinking(&self) -> Meter<'a> {
-        let budget =
-            Budget { configurations: self.spent.get() / 10 + HALF_A_SECOND, ..self.budget };
-        Meter::keeping(budget, self.stop, self.kept)
+    pub(super) fn for_shrinking(&self) -> BudgetMeter<'a> {
+        let budget = Budget {
+            configurations: self.spent.get() / 10 + SHRINK_CONFIGURATIONS_MIN,
+            ..self.budget
+        };
+        BudgetMeter::with_reserved_bytes(budget, self.stop, self.reserved_bytes)
     }
 
     /// Returns the number of configurations that may still be visited.
-    pub(super) fn left(&self) -> u64 {
+    pub(super) fn remaining(&self) -> u64 {
         self.budget.configurations.saturating_sub(self.spent.get())
     }
 
     /// Runs `work` with at most `configurations` of the remaining budget, and charges its usage to
     /// this meter.
-    pub(super) fn lend<R>(&self, configurations: u64, work: impl FnOnce(&Meter<'a>) -> R) -> R {
-        let lent = self.part(configurations);
-        let done = work(&lent);
-        self.take(lent.spent.get());
-        done
+    pub(super) fn run_limited<R>(
+        &self,
+        configurations: u64,
+        work: impl FnOnce(&BudgetMeter<'a>) -> R,
+    ) -> R {
+        let sub_meter = self.sub_meter(configurations);
+        let result = work(&sub_meter);
+        self.charge(sub_meter.spent.get());
+        result
     }
 
     /// Adds work done under another meter, without checking the limit.
-    pub(super) fn take(&self, configurations: u64) {
+    pub(super) fn charge(&self, configurations: u64) {
         self.spent.set(self.spent.get().saturating_add(configurations));
     }
 
     /// Counts one visited configuration and its `comparisons`. Fails if the budget is exhausted or
     /// the search is cancelled.
-    pub(super) fn spend(&self, comparisons: u64) -> Result<(), Ended> {
+    pub(super) fn spend(&self, comparisons: u64) -> Result<(), SearchCutoff> {
         let before = self.spent.get();
         let spent = before.saturating_add(1 + comparisons / COMPARISONS_PER_UNIT);
         self.spent.set(spent);
         if spent > self.budget.configurations {
-            return Err(Ended::Configurations(self.budget.configurations));
+            return Err(SearchCutoff::Configurations(self.budget.configurations));
         }
-        if before / UNITS_PER_STOP != spent / UNITS_PER_STOP && self.stop.is_some_and(|stop| stop())
+        if before / UNITS_PER_POLL != spent / UNITS_PER_POLL && self.stop.is_some_and(|stop| stop())
         {
-            return Err(Ended::Stopped);
+            return Err(SearchCutoff::Stopped);
         }
         Ok(())
     }
 
     /// Fails if `bytes` plus the reserved bytes exceed the memory budget.
-    pub(super) fn hold(&self, bytes: usize) -> Result<(), Ended> {
-        if (bytes as u64).saturating_add(self.kept) > self.budget.bytes {
-            return Err(Ended::Bytes(self.budget.bytes));
+    pub(super) fn check_memory(&self, bytes: usize) -> Result<(), SearchCutoff> {
+        if (bytes as u64).saturating_add(self.reserved_bytes) > self.budget.bytes {
+            return Err(SearchCutoff::Bytes(self.budget.bytes));
         }
         Ok(())
     }

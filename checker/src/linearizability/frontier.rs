@@ -40,46 +40,46 @@
 //! (Gibbons and Korach 1997), so a [`BudgetMeter`] bounds the work.
 
 mod antichain;
-mod compared;
+mod comparison;
 mod configuration;
 mod counts;
 mod register;
 mod step;
 mod sweep;
 mod trail;
-mod wanted;
+mod useful;
 
-use self::compared::Compared;
-use self::register::Act;
-pub(super) use self::register::Item;
-pub(super) use self::register::Register;
-use self::sweep::Sweep;
-use super::budget::{Ended, Meter};
+use self::comparison::UsageComparison;
+use self::register::DenseEffect;
+pub(super) use self::register::RegisterItem;
+pub(super) use self::register::RegisterProblem;
+use self::sweep::FrontierSweep;
+use super::budget::{BudgetMeter, SearchCutoff};
 
 /// Result of a frontier search.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum FrontierResult {
     /// Linearizable in this order of operation indices.
     Valid(Vec<u32>),
     /// Not linearizable. Holds the index of the first register item that could not be linearized.
     Invalid(usize),
     /// The search stopped before reaching a verdict.
-    Open(Unfinished),
+    Unknown(FrontierProgress),
 }
 
 /// Progress of a frontier search that stopped early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Unfinished {
-    pub(super) why: Ended,
+pub(super) struct FrontierProgress {
+    pub(super) cutoff: SearchCutoff,
     /// The item at whose return the search stopped. Everything that returned earlier is
     /// linearizable.
-    pub(super) at: usize,
+    pub(super) stopped_at: usize,
     /// The last item after whose return exactly one configuration remained, if any.
-    pub(super) since: Option<usize>,
+    pub(super) last_converged: Option<usize>,
     /// Number of pending operations, not counting indeterminate ones.
-    pub(super) open: usize,
+    pub(super) n_pending: usize,
     /// Number of indeterminate operations invoked so far.
-    pub(super) unknown: usize,
+    pub(super) n_indeterminate: usize,
 }
 
 /// Searches for a linearization of the register's operations.
@@ -89,24 +89,29 @@ pub(super) struct Unfinished {
 /// found and a class ran out, a dropped configuration might have succeeded, so the search restarts
 /// with stricter comparison ([`UsageComparison::refine`]). A failure is final once the only classes
 /// that ran out were compared from the start.
-pub(super) fn search(register: &Register, meter: &Meter<'_>) -> Found {
-    let mut compared = Compared::nothing(register.classes.len());
+pub(super) fn search(register: &RegisterProblem, meter: &BudgetMeter<'_>) -> FrontierResult {
+    let mut comparison = UsageComparison::new(register.classes.len());
     loop {
-        let (found, event, blocked) = sweep(register, meter, &compared);
-        if !matches!(found, Found::Invalid(_)) || blocked.iter().all(|event| *event == 0) {
-            return found;
+        let (result, event, blocked) = run_sweep(register, meter, &comparison);
+        if !matches!(result, FrontierResult::Invalid(_)) || blocked.iter().all(|event| *event == 0)
+        {
+            return result;
         }
-        compared.more(event, &blocked);
+        comparison.refine(event, &blocked);
     }
 }
 
 /// Runs one sweep, with a slot bitset sized for the register's maximum concurrency.
-fn sweep(register: &Register, meter: &Meter<'_>, compared: &Compared) -> (Found, u32, Vec<u32>) {
-    let compared = compared.clone();
+fn run_sweep(
+    register: &RegisterProblem,
+    meter: &BudgetMeter<'_>,
+    comparison: &UsageComparison,
+) -> (FrontierResult, u32, Vec<u32>) {
+    let comparison = comparison.clone();
     match register.width {
-        0..=64 => Sweep::<[u64; 1]>::of(register, meter, compared).run(),
-        65..=128 => Sweep::<[u64; 2]>::of(register, meter, compared).run(),
-        129..=512 => Sweep::<[u64; 8]>::of(register, meter, compared).run(),
-        _ => Sweep::<Box<[u64]>>::of(register, meter, compared).run(),
+        0..=64 => FrontierSweep::<[u64; 1]>::new(register, meter, comparison).run(),
+        65..=128 => FrontierSweep::<[u64; 2]>::new(register, meter, comparison).run(),
+        129..=512 => FrontierSweep::<[u64; 8]>::new(register, meter, comparison).run(),
+        _ => FrontierSweep::<Box<[u64]>>::new(register, meter, comparison).run(),
     }
 }

@@ -1,23 +1,23 @@
 //! Checks one register key, choosing between the zones and frontier algorithms.
 
 use super::Options;
-use super::budget::Meter;
+use super::budget::BudgetMeter;
 use super::certificate::Certificate;
-use super::failed::Placement;
-use super::frontier::{Found, Item, Register, Unfinished, search};
-use super::meaning::Facts;
-use super::order::{self, Reads};
-use super::repair::{Repaired, repaired};
-use super::time::{Place, Times};
-use super::window::shrunk;
+use super::effect::RegisterHistory;
+use super::failed_cas::IndexedOrder;
+use super::frontier::{FrontierProgress, FrontierResult, RegisterItem, RegisterProblem, search};
+use super::order::{self, ReadsByValue};
+use super::repair::{RepairResult, repair_order};
+use super::time::{OperationTimes, RegisterOpRef};
+use super::window::shrink_to_window;
 use super::zones::Zones;
 use crate::history::History;
 use crate::history::values::ValueId;
 use crate::parallel;
-use crate::seconds::digits_of;
+use crate::seconds::digits_to_distinguish;
 
 /// The verdict on one register key, with its evidence.
-pub(super) enum Judged {
+pub(super) enum KeyVerdict {
     /// Linearizable. Holds the linearization if the check had to compute one.
     Valid(Option<Vec<u32>>),
     Invalid(Certificate),
@@ -30,117 +30,142 @@ const FRONTIER: &str = "frontier";
 
 /// Checks one key with zones, or with the frontier search if zones cannot decide. Returns the
 /// algorithm's name and the verdict.
-pub(super) fn judge(
-    facts: &Facts<'_>,
-    places: &[u32],
+pub(super) fn check_register(
+    facts: &RegisterHistory<'_>,
+    indices: &[u32],
     options: &Options<'_>,
-) -> (&'static str, Judged) {
-    let threads = parallel::worth(options.threads, places.len());
-    let (zones, reads) = parallel::both(
+) -> (&'static str, KeyVerdict) {
+    let threads = parallel::effective_threads(options.threads, indices.len());
+    let (zones, reads) = parallel::join(
         threads,
-        || Zones::of(facts, places, threads),
-        || facts.has_cas().then(|| Reads::of(facts, places)),
+        || Zones::new(facts, indices, threads),
+        || facts.has_cas().then(|| ReadsByValue::new(facts, indices)),
     );
     let zones = match zones {
         Ok(zones) => zones,
-        Err(reason) => return (ZONES, Judged::Unknown(reason)),
+        Err(reason) => return (ZONES, KeyVerdict::Unknown(reason)),
     };
     // A conflict makes the order useless, but only invalid keys pay for computing both.
     let reads = reads.filter(|_| !zones.undecided && !zones.failed.is_empty());
-    let (contradiction, order) = parallel::both(
+    let (contradiction, order) = parallel::join(
         threads,
-        || zones.contradiction(facts, places),
+        || zones.find_conflict(facts, indices),
         || reads.map(|reads| order::linearization(facts, &zones, &reads)),
     );
     if let Some(certificate) = contradiction {
-        return (ZONES, Judged::Invalid(certificate));
+        return (ZONES, KeyVerdict::Invalid(certificate));
     }
-    let meter = Meter::of(options.budget, options.stop);
+    let meter = BudgetMeter::new(options.budget, options.stop);
     let by_zones = match order {
-        Some(order) => with_failed(facts, places, &zones, order, threads, &meter),
+        Some(order) => insert_failed_cas(facts, indices, &zones, order, threads, &meter),
         None if zones.undecided => None,
-        None => Some(Judged::Valid(None)),
+        None => Some(KeyVerdict::Valid(None)),
     };
     match by_zones {
-        Some(judged) => (ZONES, judged),
-        None => (FRONTIER, search_all(facts.history(), places, &meter)),
+        Some(verdict) => (ZONES, verdict),
+        None => (FRONTIER, search_whole_key(facts.history(), indices, &meter)),
     }
 }
 
 /// Returns a linearization of the key, or `None` unless it is valid.
-pub(super) fn order(
-    facts: &Facts<'_>,
-    places: &[u32],
+pub(super) fn linearization(
+    facts: &RegisterHistory<'_>,
+    indices: &[u32],
     options: &Options<'_>,
 ) -> Option<Vec<usize>> {
-    let order = match judge(facts, places, options) {
-        (_, Judged::Valid(Some(order))) => order,
-        (_, Judged::Valid(None)) => {
-            let zones = Zones::of(facts, places, options.threads).ok()?;
-            order::linearization(facts, &zones, &Reads::of(facts, places))
+    let order = match check_register(facts, indices, options) {
+        (_, KeyVerdict::Valid(Some(order))) => order,
+        (_, KeyVerdict::Valid(None)) => {
+            let zones = Zones::new(facts, indices, options.threads).ok()?;
+            order::linearization(facts, &zones, &ReadsByValue::new(facts, indices))
         }
         _ => return None,
     };
-    Some(order.into_iter().map(|place| place as usize).collect())
+    Some(order.into_iter().map(|index| index as usize).collect())
 }
 
 /// Inserts the failed compare-and-sets into the zones' order, or refutes them. Returns `None` if
 /// undecided.
-fn with_failed(
-    facts: &Facts<'_>,
-    places: &[u32],
+fn insert_failed_cas(
+    facts: &RegisterHistory<'_>,
+    indices: &[u32],
     zones: &Zones,
     order: Vec<u32>,
     threads: usize,
-    meter: &Meter<'_>,
-) -> Option<Judged> {
-    let placed = Placement::of(facts, order, threads).with(&zones.failed, threads);
-    match repaired(facts, places, placed, &zones.unread, threads, meter) {
-        Repaired::Valid(order) => Some(Judged::Valid(Some(order))),
-        Repaired::Invalid(window) => Some(Judged::Invalid(Certificate::Window(window))),
-        Repaired::Open => None,
+    meter: &BudgetMeter<'_>,
+) -> Option<KeyVerdict> {
+    let insertion = IndexedOrder::new(facts, order, threads).insert_failed(&zones.failed, threads);
+    match repair_order(facts, indices, insertion, &zones.unread, threads, meter) {
+        RepairResult::Valid(order) => Some(KeyVerdict::Valid(Some(order))),
+        RepairResult::Invalid(window) => Some(KeyVerdict::Invalid(Certificate::Window(window))),
+        RepairResult::Unknown => None,
     }
 }
 
-fn search_all(history: &History, places: &[u32], meter: &Meter<'_>) -> Judged {
-    let register = whole(history, places);
+fn search_whole_key(history: &History, indices: &[u32], meter: &BudgetMeter<'_>) -> KeyVerdict {
+    let register = register_problem(history, indices);
     match search(&register, meter) {
-        Found::Valid(order) => Judged::Valid(Some(order)),
-        Found::Invalid(item) => {
-            let unplaceable = place_of(&register, item);
-            Judged::Invalid(Certificate::Window(shrunk(history, places, unplaceable, meter)))
+        FrontierResult::Valid(order) => KeyVerdict::Valid(Some(order)),
+        FrontierResult::Invalid(item) => {
+            let unplaceable = item_op_ref(&register, item);
+            KeyVerdict::Invalid(Certificate::Window(shrink_to_window(
+                history,
+                indices,
+                unplaceable,
+                meter,
+            )))
         }
-        Found::Open(unfinished) => Judged::Unknown(reason(history, &register, &unfinished)),
+        FrontierResult::Unknown(progress) => {
+            KeyVerdict::Unknown(describe_cutoff(history, &register, &progress))
+        }
     }
 }
 
-fn whole(history: &History, places: &[u32]) -> Register {
-    Register::of(places.iter().map(|&place| Item::at(history, place)), ValueId::NULL)
+fn register_problem(history: &History, indices: &[u32]) -> RegisterProblem {
+    RegisterProblem::new(
+        indices.iter().map(|&index| RegisterItem::from_history(history, index)),
+        ValueId::NULL,
+    )
 }
 
-fn place_of(register: &Register, item: usize) -> Place {
-    register.items[item].place.map_or(Place::INITIAL, Place::of)
+fn item_op_ref(register: &RegisterProblem, item: usize) -> RegisterOpRef {
+    register.items[item].index.map_or(RegisterOpRef::INITIAL, RegisterOpRef::new)
 }
 
 /// Describes where and why the search stopped.
-fn reason(history: &History, register: &Register, unfinished: &Unfinished) -> String {
-    let Unfinished { why, at, since, open, unknown } = *unfinished;
+fn describe_cutoff(
+    history: &History,
+    register: &RegisterProblem,
+    progress: &FrontierProgress,
+) -> String {
+    let FrontierProgress {
+        cutoff: why,
+        stopped_at: at,
+        last_converged: since,
+        n_pending: open,
+        n_indeterminate: unknown,
+    } = *progress;
     let line = |item: usize| {
-        let operation = place_of(register, item).operation().map(|place| history.operations[place]);
+        let operation =
+            item_op_ref(register, item).operation().map(|index| history.operations[index]);
         operation
             .map_or(0, |operation| operation.complete_line().unwrap_or(operation.invoke_line()))
     };
     let time_ns = |item: usize| {
         let item = &register.items[item];
-        let time_ns =
-            if item.returned_ns == Times::NEVER { item.invoked_ns } else { item.returned_ns };
+        let time_ns = if item.returned_ns == OperationTimes::NEVER {
+            item.invoked_ns
+        } else {
+            item.returned_ns
+        };
         time_ns.max(0).unsigned_abs()
     };
-    let digits = since.map_or(3, |since| digits_of(&[time_ns(since), time_ns(at)]));
-    let shown =
-        |item: usize| format!("{} (line {})", history.moment(time_ns(item), digits), line(item));
-    let since = since.map_or_else(|| "the start of the history".to_owned(), shown);
-    let until = shown(at);
+    let digits = since.map_or(3, |since| digits_to_distinguish(&[time_ns(since), time_ns(at)]));
+    let describe_time = |item: usize| {
+        format!("{} (line {})", history.format_time(time_ns(item), digits), line(item))
+    };
+    let since = since.map_or_else(|| "the start of the history".to_owned(), describe_time);
+    let until = describe_time(at);
     format!(
         "{why} between {since} and {until}, where {open} operations were concurrent and {unknown} \
          with an unknown outcome were pending; the operations that returned before {until} are \

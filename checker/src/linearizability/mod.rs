@@ -15,7 +15,7 @@
 //!   state, linearizes an operation only when a return requires it, and prunes dominated states.
 //!
 //! Each algorithm's module header argues its correctness. A [`certificate`] proves a violation and
-//! an `order` proves validity; [`Proof`] serialises either, [`verify`] replays it and [`witness`]
+//! an `order` proves validity; [`RegisterProof`] serialises either, [`verify`] replays it and [`witness`]
 //! explains it to a person. The general search (Wing and Gong 1993) is exponential in the
 //! concurrency where one sort suffices, so [`general`] uses it only for the other models.
 //!
@@ -45,21 +45,21 @@
 //! ```
 
 mod budget;
-mod failed;
+mod effect;
+mod failed_cas;
 mod frontier;
 mod key;
-mod meaning;
+pub(crate) mod model_variants;
 mod nearly_sorted;
 mod object_proof;
 mod objects;
 mod order;
 mod repair;
 mod replay;
-mod shared;
+mod scheduler;
 #[cfg(test)]
 pub(crate) mod tests;
 mod time;
-pub(crate) mod told;
 mod value_index;
 mod window;
 mod zones;
@@ -70,22 +70,22 @@ pub mod proof;
 pub mod verify;
 pub mod witness;
 
-pub use self::budget::{Budget, Ended, Stop};
-pub use self::certificate::{Certificate, Side};
-pub(crate) use self::meaning::Meaning;
+pub use self::budget::{Budget, SearchCutoff, SearchStopCallback};
+pub use self::certificate::{Certificate, OverlapSide};
+pub(crate) use self::effect::RegisterEffect;
 pub use self::object_proof::ObjectProof;
-pub use self::objects::{ObjectResult, check_objects, first_violation_of};
-pub use self::proof::Proof;
-pub use self::replay::{Proved, Wrong, replay};
-pub use self::time::Place;
-pub use self::window::Window;
-pub(crate) use self::witness::is_of_transactions;
-pub use self::witness::{Heart, Witness, WitnessOperation};
+pub use self::objects::{ObjectResult, check_objects, first_object_violation};
+pub use self::proof::RegisterProof;
+pub use self::replay::{ProofConclusion, ProofError, replay};
+pub use self::time::RegisterOpRef;
+pub use self::window::RegisterWindow;
+pub(crate) use self::witness::is_transactional;
+pub use self::witness::{FailingOperation, LinearizabilityWitness, WitnessRow};
 
-use self::key::Judged;
-use self::meaning::Facts;
+use self::effect::RegisterHistory;
+use self::key::KeyVerdict;
 use crate::history::History;
-use crate::history::by_key::ByKey;
+use crate::history::by_key::OperationsByKey;
 use crate::history::operation::KeyId;
 use crate::parallel;
 use crate::verdict::Verdict;
@@ -100,7 +100,7 @@ pub struct Options<'a> {
     pub threads: usize,
     /// Polled about every millisecond. Once it returns true, undecided keys are reported as
     /// unknown.
-    pub stop: Option<Stop<'a>>,
+    pub stop: Option<SearchStopCallback<'a>>,
 }
 
 impl Default for Options<'_> {
@@ -112,8 +112,8 @@ impl Default for Options<'_> {
 impl<'a> Options<'a> {
     /// Returns the options for each of `n_objects` objects checked in parallel. Only a sole object
     /// gets more than one thread.
-    fn for_each_of(&self, objects: usize) -> Options<'a> {
-        Options { threads: if objects > 1 { 1 } else { self.threads }, ..*self }
+    fn per_object(&self, n_objects: usize) -> Options<'a> {
+        Options { threads: if n_objects > 1 { 1 } else { self.threads }, ..*self }
     }
 }
 
@@ -146,25 +146,29 @@ pub fn check(history: &History) -> Vec<KeyResult> {
 
 /// Checks every key of a register history, in order of first appearance.
 pub fn check_with(history: &History, options: &Options<'_>) -> Vec<KeyResult> {
-    let (facts, by_key) = prepared(history, options.threads);
+    let (facts, by_key) = prepare(history, options.threads);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
-    let weight = |key: &Option<KeyId>| by_key.places(*key).len() as u64;
-    let each = options.for_each_of(keys.len());
+    let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
+    let key_options = options.per_object(keys.len());
     parallel::map(&keys, options.threads, weight, |&key| {
-        check_key(&facts, key, by_key.places(key), &each)
+        check_key(&facts, key, by_key.indices(key), &key_options)
     })
 }
 
 /// Returns a proof for each of `results`, which must come from the same history and options.
 /// Linearizations are recomputed, which costs as much as the check.
-pub fn proofs(history: &History, results: &[KeyResult], options: &Options<'_>) -> Vec<Proof> {
-    let (facts, by_key) = prepared(history, options.threads);
+pub fn proofs(
+    history: &History,
+    results: &[KeyResult],
+    options: &Options<'_>,
+) -> Vec<RegisterProof> {
+    let (facts, by_key) = prepare(history, options.threads);
     let weight = |result: &KeyResult| result.operations as u64;
-    let each = options.for_each_of(results.len());
+    let key_options = options.per_object(results.len());
     parallel::map(results, options.threads, weight, |result| {
         let order = (result.verdict == Verdict::Valid)
-            .then(|| key::order(&facts, by_key.places(result.key), &each));
-        Proof::new(history, result, order.flatten())
+            .then(|| key::linearization(&facts, by_key.indices(result.key), &key_options));
+        RegisterProof::new(history, result, order.flatten())
     })
 }
 
@@ -190,34 +194,38 @@ pub fn linearization_with(
     key: Option<KeyId>,
     options: &Options<'_>,
 ) -> Option<Vec<usize>> {
-    let (facts, by_key) = prepared(history, options.threads);
-    key::order(&facts, by_key.places(key), options)
+    let (facts, by_key) = prepare(history, options.threads);
+    key::linearization(&facts, by_key.indices(key), options)
 }
 
 /// Computes the history-wide tables that checking any key needs.
-fn prepared(history: &History, threads: usize) -> (Facts<'_>, ByKey) {
-    let threads = parallel::worth(threads, history.operations.len());
-    parallel::both(threads, || Facts::of(history, threads), || ByKey::of(history))
+fn prepare(history: &History, threads: usize) -> (RegisterHistory<'_>, OperationsByKey) {
+    let threads = parallel::effective_threads(threads, history.operations.len());
+    parallel::join(
+        threads,
+        || RegisterHistory::new(history, threads),
+        || OperationsByKey::new(history),
+    )
 }
 
 fn check_key(
-    facts: &Facts<'_>,
+    facts: &RegisterHistory<'_>,
     key: Option<KeyId>,
-    places: &[u32],
+    indices: &[u32],
     options: &Options<'_>,
 ) -> KeyResult {
     let history = facts.history();
-    let (algorithm, judged) = key::judge(facts, places, options);
-    let (verdict, reason, certificate) = match judged {
-        Judged::Valid(_) => (Verdict::Valid, None, None),
-        Judged::Unknown(reason) => (Verdict::Unknown, Some(reason), None),
-        Judged::Invalid(certificate) => (Verdict::Invalid, None, Some(certificate)),
+    let (algorithm, outcome) = key::check_register(facts, indices, options);
+    let (verdict, reason, certificate) = match outcome {
+        KeyVerdict::Valid(_) => (Verdict::Valid, None, None),
+        KeyVerdict::Unknown(reason) => (Verdict::Unknown, Some(reason), None),
+        KeyVerdict::Invalid(certificate) => (Verdict::Invalid, None, Some(certificate)),
     };
     let certain_ns =
         certificate.as_ref().and_then(|certificate| certificate.certain_at_ns(history));
     let result = KeyResult {
         key,
-        operations: places.len(),
+        operations: indices.len(),
         algorithm,
         verdict,
         reason,
@@ -225,6 +233,15 @@ fn check_key(
         certain_ns,
     };
     #[cfg(test)]
-    tests::proved::prove(history, &result, options);
+    tests::verification::assert_proof_verifies(history, &result, options);
     result
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    FailingOperation as Heart, LinearizabilityWitness as Witness, OverlapSide as Side,
+    ProofConclusion as Proved, ProofError as Wrong, RegisterOpRef as Place, RegisterProof as Proof,
+    RegisterWindow as Window, SearchCutoff as Ended, SearchStopCallback as Stop,
+    WitnessRow as WitnessOperation, first_object_violation as first_violation_of,
+};

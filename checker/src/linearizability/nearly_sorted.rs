@@ -10,16 +10,16 @@ const MOVES_PER_ITEM: usize = 24;
 /// the items are too far out of order.
 pub(super) fn sort_by_key<T: Copy, K: Ord>(items: &mut [T], key: impl Fn(&T) -> K) {
     let mut moves_left = items.len().saturating_mul(MOVES_PER_ITEM);
-    for place in 1..items.len() {
-        let item = items[place];
+    for index in 1..items.len() {
+        let item = items[index];
         let its_key = key(&item);
-        let mut to = place;
+        let mut to = index;
         while to > 0 && key(&items[to - 1]) > its_key {
             items[to] = items[to - 1];
             to -= 1;
         }
         items[to] = item;
-        match moves_left.checked_sub(place - to) {
+        match moves_left.checked_sub(index - to) {
             Some(left) => moves_left = left,
             None => return items.sort_unstable_by_key(key),
         }
@@ -47,11 +47,11 @@ pub(super) fn partition_point_near<T>(
         return begin + sorted[begin..end].partition_point(is_before);
     }
     let mut end = near;
-    while let Some(place) = end.checked_sub(step) {
-        if is_before(&sorted[place]) {
+    while let Some(index) = end.checked_sub(step) {
+        if is_before(&sorted[index]) {
             break;
         }
-        end = place;
+        end = index;
         step *= 2;
     }
     let begin = end.saturating_sub(step);
@@ -76,32 +76,32 @@ mod tests {
 
     #[test]
     fn sorts_in_every_order() {
-        let mut chance = ChaCha8Rng::seed_from_u64(7);
+        let mut rng = ChaCha8Rng::seed_from_u64(7);
         check(Vec::new());
         check(vec![1]);
         check((0..1_000).collect());
         check((0..1_000).rev().collect());
         for _ in 0..200 {
-            let count = chance.random_range(2..300);
+            let count = rng.random_range(2..300);
             let mut items: Vec<u32> = (0..count).collect();
-            items.shuffle(&mut chance);
+            items.shuffle(&mut rng);
             check(items);
-            let reach = chance.random_range(1..60);
+            let reach = rng.random_range(1..60);
             let mut near: Vec<u32> =
-                (0..count).map(|item| item * 100 + chance.random_range(0..reach * 100)).collect();
+                (0..count).map(|item| item * 100 + rng.random_range(0..reach * 100)).collect();
             near.dedup();
             check(near);
         }
     }
 
     #[test]
-    fn a_search_from_anywhere_finds_the_same_place() {
-        let mut chance = ChaCha8Rng::seed_from_u64(8);
+    fn every_hint_finds_the_same_partition_point() {
+        let mut rng = ChaCha8Rng::seed_from_u64(8);
         for _ in 0..300 {
             let mut items: Vec<u32> =
-                (0..chance.random_range(0..80)).map(|_| chance.random_range(0..60)).collect();
+                (0..rng.random_range(0..80)).map(|_| rng.random_range(0..60)).collect();
             items.sort_unstable();
-            let wanted = chance.random_range(0..62);
+            let wanted = rng.random_range(0..62);
             let expected = items.partition_point(|item| *item < wanted);
             for near in 0..items.len() + 3 {
                 assert_eq!(
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_far_out_of_order_is_not_sorted_by_insertion() {
+    fn reversed_input_falls_back_on_a_general_sort() {
         let comparisons = std::cell::Cell::new(0_usize);
         let mut items: Vec<u32> = (0..100_000).rev().collect();
         sort_by_key(&mut items, |item| {

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::general::{Answer, ModelProof};
-use super::meaning::Facts;
-use super::shared::judged;
-use super::{Budget, Ended, KeyResult, ObjectResult, Options, Proof, key, prepared};
+use super::effect::RegisterHistory;
+use super::general::{ModelProof, ModelVerdict};
+use super::scheduler::check_in_rounds;
+use super::{Budget, KeyResult, ObjectResult, Options, RegisterProof, SearchCutoff, key, prepare};
 use crate::history::History;
-use crate::history::by_key::ByKey;
+use crate::history::by_key::OperationsByKey;
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
@@ -16,7 +16,7 @@ use crate::verdict::Verdict;
 #[serde(untagged)]
 pub enum ObjectProof {
     /// The proof for a single-key register.
-    Register(Proof),
+    Register(RegisterProof),
     /// The proof for any other kind of object.
     Other(ModelProof),
 }
@@ -24,20 +24,20 @@ pub enum ObjectProof {
 impl ObjectProof {
     /// Builds the proofs for the results in `objects`. Register linearizations are recomputed,
     /// which costs as much as the check; all other evidence is already available.
-    pub fn of_all(
+    pub fn from_results(
         history: &History,
         choice: ModelChoice,
         objects: &[ObjectResult],
         options: &Options<'_>,
     ) -> Vec<ObjectProof> {
-        let (facts, by_key) = prepared(history, options.threads);
-        let of = |object: &ObjectResult, options: &Options<'_>| match object {
+        let (facts, by_key) = prepare(history, options.threads);
+        let prove = |object: &ObjectResult, options: &Options<'_>| match object {
             ObjectResult::Register(result) => {
-                ObjectProof::Register(of_register(&facts, &by_key, result, options))
+                ObjectProof::Register(register_proof(&facts, &by_key, result, options))
             }
             ObjectResult::Other(result) => {
-                let mut proof = ModelProof::of(history, choice, result);
-                if matches!(result.answer, Answer::Unknown(_)) {
+                let mut proof = ModelProof::from_result(history, choice, result);
+                if matches!(result.answer, ModelVerdict::Unknown(_)) {
                     proof.reason = object.reason(history);
                 }
                 ObjectProof::Other(proof)
@@ -45,10 +45,11 @@ impl ObjectProof {
         };
         // Report a missing order as a memory cutoff, so that the object is retried once with the
         // full budget.
-        let lost = |proof: &ObjectProof, budget: &Budget| {
-            (proof.reason() == Some(LOST)).then_some(Ended::Bytes(budget.bytes))
+        let cutoff = |proof: &ObjectProof, budget: &Budget| {
+            (proof.reason() == Some(ORDER_MISSING_REASON))
+                .then_some(SearchCutoff::Bytes(budget.bytes))
         };
-        judged(objects, options, |object| object.operations() as u64, of, lost)
+        check_in_rounds(objects, options, |object| object.operations() as u64, prove, cutoff)
     }
 
     /// Returns the verdict that the proof claims.
@@ -78,7 +79,7 @@ impl ObjectProof {
     /// Returns the object's unescaped name for use in messages.
     pub(super) fn name(&self) -> String {
         match self {
-            ObjectProof::Register(Proof { key: Some(name), .. }) => format!("key `{name}`"),
+            ObjectProof::Register(RegisterProof { key: Some(name), .. }) => format!("key `{name}`"),
             ObjectProof::Other(proof) if !proof.object.is_empty() => format!("`{}`", proof.object),
             _ => "the object without a key".to_owned(),
         }
@@ -86,24 +87,32 @@ impl ObjectProof {
 }
 
 /// Reason recorded for a valid key whose linearization could not be recomputed.
-const LOST: &str = "the object is linearizable, but the check was stopped before a linearization order was \
+const ORDER_MISSING_REASON: &str = "the object is linearizable, but the check was stopped before a linearization order was \
      recorded";
 
-fn of_register(
-    facts: &Facts<'_>,
-    by_key: &ByKey,
+fn register_proof(
+    facts: &RegisterHistory<'_>,
+    by_key: &OperationsByKey,
     result: &KeyResult,
     options: &Options<'_>,
-) -> Proof {
+) -> RegisterProof {
     let history = facts.history();
     let is_valid = result.verdict == Verdict::Valid;
-    let order = if is_valid { key::order(facts, by_key.places(result.key), options) } else { None };
-    let lost = is_valid && order.is_none();
-    Proof {
+    let order = if is_valid {
+        key::linearization(facts, by_key.indices(result.key), options)
+    } else {
+        None
+    };
+    let is_order_missing = is_valid && order.is_none();
+    RegisterProof {
         key: result.key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),
-        verdict: if lost { Verdict::Unknown } else { result.verdict },
+        verdict: if is_order_missing { Verdict::Unknown } else { result.verdict },
         order,
         certificate: result.certificate.clone(),
-        reason: if lost { Some(LOST.to_owned()) } else { result.reason.clone() },
+        reason: if is_order_missing {
+            Some(ORDER_MISSING_REASON.to_owned())
+        } else {
+            result.reason.clone()
+        },
     }
 }

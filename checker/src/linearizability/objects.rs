@@ -3,14 +3,14 @@
 
 use std::borrow::Cow;
 
-use super::general::{self, Answer, ModelResult};
-use super::shared::judged;
-use super::{Budget, Ended, KeyResult, Options, Witness, check_key, prepared};
-use crate::escape::visible;
-use crate::history::operation::{Function, KeyId, Operation, Outcome};
-use crate::history::{Doubt, History};
+use super::general::{self, ModelResult, ModelVerdict};
+use super::scheduler::check_in_rounds;
+use super::{Budget, KeyResult, LinearizabilityWitness, Options, SearchCutoff, check_key, prepare};
+use crate::escape::printable;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
+use crate::history::{AmbiguousOperation, History};
 use crate::model::ModelChoice;
-use crate::seconds::digits_of;
+use crate::seconds::digits_to_distinguish;
 use crate::verdict::Verdict;
 
 /// Result of checking one object.
@@ -30,16 +30,16 @@ pub fn check_objects(
     options: &Options<'_>,
 ) -> Vec<ObjectResult> {
     let other = |results: Vec<ModelResult>| results.into_iter().map(ObjectResult::Other).collect();
-    if let Some(results) = super::told::check(history, choice, options) {
+    if let Some(results) = super::model_variants::check_with_variant(history, choice, options) {
         return other(results);
     }
     match choice {
-        ModelChoice::Register => without_cas(history, registers(history, options)),
-        ModelChoice::CasRegister => registers(history, options),
+        ModelChoice::Register => mark_cas_keys_unknown(history, check_registers(history, options)),
+        ModelChoice::CasRegister => check_registers(history, options),
         ModelChoice::Kv
             if ["txn", "append"].iter().all(|f| history.functions.find(f).is_none()) =>
         {
-            registers(history, options)
+            check_registers(history, options)
         }
         ModelChoice::Kv => general::check_kv(history, options),
         _ => other(general::check_model(history, choice, options)),
@@ -48,33 +48,33 @@ pub fn check_objects(
 
 /// Checks each key as a separate register. An unsupported keyless operation may have changed any
 /// key, so it makes all of them unknown.
-fn registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
-    let is_stranger = |operation: &&Operation| {
+fn check_registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
+    let is_unsupported = |operation: &&Operation| {
         operation.key.is_none()
-            && matches!(operation.f, Function::Other(_))
+            && matches!(operation.f, OpFunction::Other(_))
             && operation.outcome != Outcome::Fail
     };
     // Such an operation exists only if the history has custom function names.
-    let stranger = (!history.functions.is_empty())
-        .then(|| history.operations.iter().find(is_stranger))
+    let unsupported = (!history.functions.is_empty())
+        .then(|| history.operations.iter().find(is_unsupported))
         .flatten();
-    let doubt = |operation: &Operation| {
-        let f = visible(history.function(operation), FUNCTION_CHARS_MAX);
+    let reason_for = |operation: &Operation| {
+        let f = printable(history.function(operation), FUNCTION_CHARS_MAX);
         format!(
             "`{f}` on line {} is not an operation of a register and has no key, so it may have \
              changed any key",
             operation.invoke_line()
         )
     };
-    let (facts, by_key) = prepared(history, options.threads);
+    let (facts, by_key) = prepare(history, options.threads);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
-    let judge = |key: &Option<KeyId>, options: &Options<'_>| {
-        check_key(&facts, *key, by_key.places(*key), options)
+    let check_one = |key: &Option<KeyId>, options: &Options<'_>| {
+        check_key(&facts, *key, by_key.indices(*key), options)
     };
-    let weight = |key: &Option<KeyId>| by_key.places(*key).len() as u64;
-    let results = judged(&keys, options, weight, judge, ended).into_iter();
-    let results = results.map(|result| match stranger {
-        Some(operation) if result.key.is_some() => unknown(result, doubt(operation)),
+    let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
+    let results = check_in_rounds(&keys, options, weight, check_one, search_cutoff).into_iter();
+    let results = results.map(|result| match unsupported {
+        Some(operation) if result.key.is_some() => mark_unknown(result, reason_for(operation)),
         _ => result,
     });
     results.map(ObjectResult::Register).collect()
@@ -84,13 +84,14 @@ fn registers(history: &History, options: &Options<'_>) -> Vec<ObjectResult> {
 const FUNCTION_CHARS_MAX: usize = 40;
 
 /// Returns the limit of `budget` that left the key undecided, if any.
-pub(super) fn ended(result: &KeyResult, budget: &Budget) -> Option<Ended> {
+pub(super) fn search_cutoff(result: &KeyResult, budget: &Budget) -> Option<SearchCutoff> {
     let reason = result.reason.as_ref()?;
-    let limits = [Ended::Configurations(budget.configurations), Ended::Bytes(budget.bytes)];
-    limits.into_iter().find(|ended| reason.starts_with(&ended.to_string()))
+    let limits =
+        [SearchCutoff::Configurations(budget.configurations), SearchCutoff::Bytes(budget.bytes)];
+    limits.into_iter().find(|cutoff| reason.starts_with(&cutoff.to_string()))
 }
 
-fn unknown(result: KeyResult, reason: String) -> KeyResult {
+fn mark_unknown(result: KeyResult, reason: String) -> KeyResult {
     KeyResult {
         verdict: Verdict::Unknown,
         reason: Some(reason),
@@ -101,16 +102,16 @@ fn unknown(result: KeyResult, reason: String) -> KeyResult {
 }
 
 /// Marks keys that have a compare-and-set as unknown, because a plain register does not support it.
-fn without_cas(history: &History, results: Vec<ObjectResult>) -> Vec<ObjectResult> {
+fn mark_cas_keys_unknown(history: &History, results: Vec<ObjectResult>) -> Vec<ObjectResult> {
     let mut first_cas: Vec<Option<u64>> = vec![None; history.keys.len() + 1];
-    for operation in history.operations.iter().filter(|operation| operation.f == Function::Cas) {
+    for operation in history.operations.iter().filter(|operation| operation.f == OpFunction::Cas) {
         first_cas[operation.key.map_or(0, |key| key.index() + 1)]
             .get_or_insert(operation.invoke_line());
     }
     let results = results.into_iter().map(|result| match result {
         ObjectResult::Register(result) => ObjectResult::Register(match first_cas[result.key.map_or(0, |key| key.index() + 1)] {
             None => result,
-            Some(line) => unknown(
+            Some(line) => mark_unknown(
                 result,
                 format!("`cas` on line {line} is not an operation of a register; use `--model cas-register`"),
             ),
@@ -121,7 +122,7 @@ fn without_cas(history: &History, results: Vec<ObjectResult>) -> Vec<ObjectResul
 }
 
 /// Returns the invalid object whose violation became certain first.
-pub fn first_violation_of(results: &[ObjectResult]) -> Option<&ObjectResult> {
+pub fn first_object_violation(results: &[ObjectResult]) -> Option<&ObjectResult> {
     let invalid = results.iter().filter(|result| result.verdict() == Verdict::Invalid);
     invalid.min_by_key(|result| result.certain_ns())
 }
@@ -129,7 +130,7 @@ pub fn first_violation_of(results: &[ObjectResult]) -> Option<&ObjectResult> {
 impl ObjectResult {
     /// Downgrades a valid result to unknown if the doubtful operation may have changed this object.
     /// An invalid result stays, because the operation was checked as indeterminate.
-    pub(crate) fn take_doubt(&mut self, history: &History, doubt: &Doubt) {
+    pub(crate) fn apply_doubt(&mut self, history: &History, doubt: &AmbiguousOperation) {
         let key = history.operations.get(doubt.place).and_then(|operation| operation.key);
         if self.verdict() != Verdict::Valid {
             return;
@@ -140,7 +141,7 @@ impl ObjectResult {
                 result.reason = Some(doubt.reason.clone());
             }
             ObjectResult::Other(result) if result.places.contains(&(doubt.place as u32)) => {
-                result.answer = Answer::Unknown(general::Undecided {
+                result.answer = ModelVerdict::Unknown(general::UndecidedObject {
                     reason: doubt.reason.clone(),
                     end: None,
                     prefix: Vec::new(),
@@ -192,7 +193,7 @@ impl ObjectResult {
     pub fn certain_ns(&self) -> Option<u64> {
         match self {
             ObjectResult::Register(result) => result.certain_ns,
-            ObjectResult::Other(ModelResult { answer: Answer::Invalid(refusal), .. }) => {
+            ObjectResult::Other(ModelResult { answer: ModelVerdict::Invalid(refusal), .. }) => {
                 Some(refusal.certain_ns)
             }
             ObjectResult::Other(_) => None,
@@ -216,36 +217,44 @@ impl ObjectResult {
     pub fn reason(&self, history: &History) -> Option<String> {
         match self {
             ObjectResult::Register(result) => result.reason.clone(),
-            ObjectResult::Other(ModelResult { answer: Answer::Unknown(undecided), .. }) => {
-                Some(of_search(history, undecided))
-            }
+            ObjectResult::Other(ModelResult {
+                answer: ModelVerdict::Unknown(undecided), ..
+            }) => Some(describe_undecided(history, undecided)),
             ObjectResult::Other(_) => None,
         }
     }
 
     /// Returns the human-readable evidence for an invalid object.
-    pub fn witness(&self, history: &History, choice: ModelChoice) -> Option<Witness> {
+    pub fn witness(
+        &self,
+        history: &History,
+        choice: ModelChoice,
+    ) -> Option<LinearizabilityWitness> {
         match self {
-            ObjectResult::Register(result) => Witness::of(history, result),
-            ObjectResult::Other(result) => Witness::of_model(history, choice, result),
+            ObjectResult::Register(result) => {
+                LinearizabilityWitness::from_key_result(history, result)
+            }
+            ObjectResult::Other(result) => {
+                LinearizabilityWitness::from_model_result(history, choice, result)
+            }
         }
     }
 }
 
-fn of_search(history: &History, undecided: &general::Undecided) -> String {
-    let (Some(_), Some((place, since_ns))) = (undecided.end, undecided.window) else {
-        return visible(&undecided.reason, usize::MAX);
+fn describe_undecided(history: &History, undecided: &general::UndecidedObject) -> String {
+    let (Some(_), Some((index, since_ns))) = (undecided.end, undecided.window) else {
+        return printable(&undecided.reason, usize::MAX);
     };
-    let operation = &history.operations[place];
+    let operation = &history.operations[index];
     let line = operation.complete_line().unwrap_or(operation.invoke_line());
     let until_ns = operation.returned_ns().unwrap_or(undecided.proved_ns);
-    let digits = digits_of(&[since_ns, until_ns]);
-    let until = history.moment(until_ns, digits);
+    let digits = digits_to_distinguish(&[since_ns, until_ns]);
+    let until = history.format_time(until_ns, digits);
     format!(
         "{} between {} and {until} (line {line}), where up to {} operations were concurrent and \
          {} had an unknown outcome; the operations that returned before {until} are linearizable",
         undecided.reason,
-        history.moment(since_ns, digits),
+        history.format_time(since_ns, digits),
         undecided.concurrency,
         undecided.unknown
     )

@@ -1,11 +1,11 @@
 //! Builds the linearization of a key that the zones algorithm found valid, as a proof that can be
 //! replayed.
 
-use super::meaning::{Facts, Meaning};
+use super::effect::{RegisterEffect, RegisterHistory};
 use super::nearly_sorted::{self, partition_point_near};
-use super::time::Place;
+use super::time::RegisterOpRef;
 use super::value_index::ValueIndex;
-use super::zones::{Cluster, Zones};
+use super::zones::{ValueCluster, Zones};
 use crate::history::values::ValueId;
 
 /// Returns an order of the operations in `zones` that respects register semantics and real time.
@@ -16,33 +16,38 @@ use crate::history::values::ValueId;
 /// Clusters with `f < s` (forward zones) are fixed: they are ordered by `f` and do not overlap. In
 /// any other cluster, all operations share a common instant. Such a cluster is placed at `s`, or at
 /// the end of the forward zone that covers `s`, which it must reach or the two would conflict.
-pub(super) fn linearization(facts: &Facts<'_>, zones: &Zones, reads: &Reads) -> Vec<u32> {
-    let clusters = in_order(&zones.clusters);
+pub(super) fn linearization(
+    facts: &RegisterHistory<'_>,
+    zones: &Zones,
+    reads: &ReadsByValue,
+) -> Vec<u32> {
+    let clusters = sort_clusters(&zones.clusters);
     let mut order = Vec::with_capacity(reads.reads.len() + 2 * clusters.len());
     for cluster in clusters {
         let cluster = &zones.clusters[cluster as usize];
-        for &write in std::iter::once(&cluster.write).chain(zones.chains.of(cluster.write)) {
-            order.extend(write.operation().map(|place| place as u32));
-            let value = facts.meaning_at(write).written().expect("a cluster begins with a write");
-            order.extend(reads.of_value(value).iter().map(|(_, read)| *read));
+        for &write in std::iter::once(&cluster.write).chain(zones.chains.starting_at(cluster.write))
+        {
+            order.extend(write.operation().map(|index| index as u32));
+            let value = facts.effect_at(write).written().expect("a cluster begins with a write");
+            order.extend(reads.get(value).iter().map(|(_, read)| *read));
         }
     }
     order
 }
 
 /// Returns the indices of `clusters` in linearization order.
-fn in_order(clusters: &[Cluster]) -> Vec<u32> {
-    let is_forward = |cluster: &Cluster| cluster.first_ns < cluster.last_ns;
+fn sort_clusters(clusters: &[ValueCluster]) -> Vec<u32> {
+    let is_forward = |cluster: &ValueCluster| cluster.first_ns < cluster.last_ns;
     let forward = clusters.iter().filter(|cluster| is_forward(cluster));
     let forward: Vec<(i64, i64)> =
         forward.map(|cluster| (cluster.first_ns, cluster.last_ns)).collect();
     let mut near = 0;
-    let mut position_ns = |cluster: &Cluster| {
+    let mut position_ns = |cluster: &ValueCluster| {
         if is_forward(cluster) {
             return cluster.first_ns;
         }
         near = partition_point_near(&forward, near, |(first_ns, _)| *first_ns < cluster.last_ns);
-        match near.checked_sub(1).map(|place| forward[place]) {
+        match near.checked_sub(1).map(|index| forward[index]) {
             Some((_, end_ns)) if end_ns > cluster.last_ns => end_ns,
             _ => cluster.last_ns,
         }
@@ -50,34 +55,34 @@ fn in_order(clusters: &[Cluster]) -> Vec<u32> {
     let positioned = clusters
         .iter()
         .zip(0_u32..)
-        .map(|(cluster, place)| (position_ns(cluster), is_forward(cluster), cluster.write, place));
+        .map(|(cluster, index)| (position_ns(cluster), is_forward(cluster), cluster.write, index));
     let mut positioned: Vec<_> = positioned.collect();
     nearly_sorted::sort_by_key(&mut positioned, |positioned| *positioned);
-    positioned.into_iter().map(|(.., place)| place).collect()
+    positioned.into_iter().map(|(.., index)| index).collect()
 }
 
 /// The operations that observed a value, grouped by value and sorted by invocation.
-pub(super) struct Reads {
+pub(super) struct ReadsByValue {
     slots: ValueIndex,
     /// End offset of each slot's reads. A slot starts where the previous one ends.
     ends: Vec<u32>,
     reads: Vec<(i64, u32)>,
 }
 
-impl Reads {
-    pub(super) fn of(facts: &Facts<'_>, places: &[u32]) -> Reads {
-        let mut slots = ValueIndex::for_operations(places.len());
+impl ReadsByValue {
+    pub(super) fn new(facts: &RegisterHistory<'_>, indices: &[u32]) -> ReadsByValue {
+        let mut slots = ValueIndex::for_operations(indices.len());
         let mut ends: Vec<u32> = Vec::new();
         let mut slot_of = Vec::new();
-        for &place in places {
-            if let Meaning::Saw(value) = facts.meaning(place) {
+        for &index in indices {
+            if let RegisterEffect::Observed(value) = facts.effect(index) {
                 let new = ends.len() as u32;
                 let slot = slots.get_or_insert(value, new);
                 if slot == new {
                     ends.push(0);
                 }
                 ends[slot as usize] += 1;
-                slot_of.push((slot, place));
+                slot_of.push((slot, index));
             }
         }
         let mut begin = 0;
@@ -85,9 +90,9 @@ impl Reads {
             begin += std::mem::replace(end, begin);
         }
         let mut reads = vec![(0, 0); slot_of.len()];
-        for (slot, place) in slot_of {
+        for (slot, index) in slot_of {
             let end = &mut ends[slot as usize];
-            reads[*end as usize] = (facts.times().invoked_ns(Place::of(place)), place);
+            reads[*end as usize] = (facts.times().invoked_ns(RegisterOpRef::new(index)), index);
             *end += 1;
         }
         let mut begin = 0;
@@ -95,10 +100,10 @@ impl Reads {
             nearly_sorted::sort_by_key(&mut reads[begin..end as usize], |read| *read);
             begin = end as usize;
         }
-        Reads { slots, ends, reads }
+        ReadsByValue { slots, ends, reads }
     }
 
-    fn of_value(&self, value: ValueId) -> &[(i64, u32)] {
+    fn get(&self, value: ValueId) -> &[(i64, u32)] {
         let Some(slot) = self.slots.get(value) else { return &[] };
         let slot = slot as usize;
         let begin = slot.checked_sub(1).map_or(0, |before| self.ends[before]);

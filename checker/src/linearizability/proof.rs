@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::verify::{self, Rejection};
+use super::verify::{self, RegisterProofError};
 use super::{Certificate, KeyResult, Options, linearization_with};
 use crate::history::History;
 use crate::history::operation::KeyId;
@@ -16,7 +16,7 @@ use crate::verdict::Verdict;
 /// optional fields is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Proof {
+pub struct RegisterProof {
     /// The key's name, or null for keyless operations.
     pub key: Option<String>,
     /// The claimed verdict: valid, invalid or unknown.
@@ -33,9 +33,13 @@ pub struct Proof {
     pub reason: Option<String>,
 }
 
-impl Proof {
-    pub(super) fn new(history: &History, result: &KeyResult, order: Option<Vec<usize>>) -> Proof {
-        Proof {
+impl RegisterProof {
+    pub(super) fn new(
+        history: &History,
+        result: &KeyResult,
+        order: Option<Vec<usize>>,
+    ) -> RegisterProof {
+        RegisterProof {
             key: result.key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),
             verdict: result.verdict,
             order,
@@ -46,10 +50,14 @@ impl Proof {
 
     /// Builds the proof of one key's `result`. Use [`proofs`](super::proofs) to build those of all
     /// keys at once.
-    pub fn of(history: &History, result: &KeyResult, options: &Options<'_>) -> Proof {
+    pub fn from_result(
+        history: &History,
+        result: &KeyResult,
+        options: &Options<'_>,
+    ) -> RegisterProof {
         let is_valid = result.verdict == Verdict::Valid;
         let order = is_valid.then(|| linearization_with(history, result.key, options));
-        Proof::new(history, result, order.flatten())
+        RegisterProof::new(history, result, order.flatten())
     }
 
     /// Checks the proof against `history`. An unknown verdict claims nothing, so it always passes.
@@ -57,24 +65,29 @@ impl Proof {
     /// # Errors
     /// If the history has no such key, the fields do not match the verdict, or the evidence does
     /// not hold.
-    pub fn verify(&self, history: &History) -> Result<(), Rejection> {
-        let key = self.key_in(history)?;
+    pub fn verify(&self, history: &History) -> Result<(), RegisterProofError> {
+        let key = self.resolve_key(history)?;
         match (self.verdict, &self.order, &self.certificate) {
-            (Verdict::Valid, Some(order), None) => verify::valid(history, key, order),
+            (Verdict::Valid, Some(order), None) => verify::verify_order(history, key, order),
             (Verdict::Invalid, None, Some(certificate)) => {
-                verify::invalid(history, key, certificate)
+                verify::verify_certificate(history, key, certificate)
             }
             (Verdict::Unknown, None, None) => Ok(()),
-            _ => Err(Rejection::of(
+            _ => Err(RegisterProofError::new(
                 "the proof's fields do not match its verdict: a valid verdict needs only `order`, \
                  an invalid one only `certificate`, and an unknown one neither",
             )),
         }
     }
 
-    fn key_in(&self, history: &History) -> Result<Option<KeyId>, Rejection> {
+    fn resolve_key(&self, history: &History) -> Result<Option<KeyId>, RegisterProofError> {
         let Some(name) = &self.key else { return Ok(None) };
         let key = history.keys.find(name).and_then(KeyId::new);
-        key.map(Some).ok_or(Rejection::of("the proof's key does not occur in the history"))
+        key.map(Some)
+            .ok_or(RegisterProofError::new("the proof's key does not occur in the history"))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::RegisterProof as Proof;

@@ -10,27 +10,27 @@
 //! search thus gives a linearization of the key.
 //!
 //! A segment without a linearization proves nothing, because a longer one may have one. Only a
-//! [`window`](super::window) in time refutes the key, so segments and windows grow in turns.
+//! [`window`](super::find_counterexample) in time refutes the key, so segments and windows grow in turns.
 
 use rustc_hash::FxHashSet;
 
-use super::budget::Meter;
-use super::failed::{Placed, Placement};
-use super::frontier::{Found, Item, Register, search};
-use super::meaning::{Facts, Meaning};
-use super::time::{Place, Times};
-use super::window::{Window, around};
+use super::budget::BudgetMeter;
+use super::effect::{RegisterEffect, RegisterHistory};
+use super::failed_cas::{CasInsertion, IndexedOrder};
+use super::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use super::time::{OperationTimes, RegisterOpRef};
+use super::window::{RegisterWindow, find_window_around};
 use crate::history::History;
 use crate::sorting::LightSort as _;
 
 /// Result of repairing an order into which some failed compare-and-sets did not fit.
-pub(super) enum Repaired {
+pub(super) enum RepairResult {
     /// A linearization that includes all failed compare-and-sets.
     Valid(Vec<u32>),
     /// A window of operations that has no linearization.
-    Invalid(Window),
+    Invalid(RegisterWindow),
     /// The local search found neither a linearization nor a counterexample.
-    Open,
+    Unknown,
 }
 
 /// Number of writes included on each side of a failed compare-and-set in the first attempt. Each
@@ -53,156 +53,167 @@ const UNREAD_MAX: usize = 4;
 
 /// Tries to fit the unplaced compare-and-sets into the order. `indices` lists all operations of the
 /// key, and `unread` its writes that need not have taken effect.
-pub(super) fn repaired<'a>(
-    facts: &'a Facts<'a>,
-    places: &[u32],
-    mut placed: Placed<'a>,
-    unread: &[Place],
+pub(super) fn repair_order<'a>(
+    facts: &'a RegisterHistory<'a>,
+    indices: &[u32],
+    mut insertion: CasInsertion<'a>,
+    unread: &[RegisterOpRef],
     threads: usize,
-    meter: &Meter<'_>,
-) -> Repaired {
-    let mut unread = Unread::of(facts, unread);
+    meter: &BudgetMeter<'_>,
+) -> RepairResult {
+    let mut unread = UnreadWrites::new(facts, unread);
     let mut margin = MARGIN_MIN;
     loop {
-        if placed.left.is_empty() {
-            return Repaired::Valid(placed.placement.into_order());
+        if insertion.unplaced.is_empty() {
+            return RepairResult::Valid(insertion.indexed_order.into_order());
         }
         if margin > MARGIN_MAX {
-            return Repaired::Open;
+            return RepairResult::Unknown;
         }
-        let (order, left) = attempt(facts, &placed, margin, &mut unread, meter);
-        if left.is_empty() {
-            return Repaired::Valid(order);
+        let (order, unplaced) = reorder_segments(facts, &insertion, margin, &mut unread, meter);
+        if unplaced.is_empty() {
+            return RepairResult::Valid(order);
         }
-        let mut windows = left.iter().take(WINDOWS_MAX);
-        if let Some(window) =
-            windows.find_map(|&cas| around(facts.history(), places, cas, margin, meter))
+        let mut windows = unplaced.iter().take(WINDOWS_MAX);
+        if let Some(window) = windows
+            .find_map(|&cas| find_window_around(facts.history(), indices, cas, margin, meter))
         {
-            return Repaired::Invalid(window);
+            return RepairResult::Invalid(window);
         }
-        let placement = Placement::of(facts, order, threads);
-        placed = Placed { placement, left };
+        let indexed_order = IndexedOrder::new(facts, order, threads);
+        insertion = CasInsertion { indexed_order, unplaced };
         margin *= MARGIN_FACTOR;
     }
 }
 
 /// A range of positions in the order, and the failed compare-and-sets to insert there.
-struct Stretch {
+struct OrderSegment {
     from: usize,
     to: usize,
-    failed: Vec<Place>,
+    failed: Vec<RegisterOpRef>,
 }
 
 /// Reorders a segment around each unplaced compare-and-set. Returns the new order and those still
 /// unplaced.
-fn attempt(
-    facts: &Facts<'_>,
-    placed: &Placed<'_>,
+fn reorder_segments(
+    facts: &RegisterHistory<'_>,
+    insertion: &CasInsertion<'_>,
     margin: usize,
-    unread: &mut Unread<'_>,
-    meter: &Meter<'_>,
-) -> (Vec<u32>, Vec<Place>) {
-    let placement = &placed.placement;
-    let order = placement.order();
-    let (mut next, mut left) = (Vec::with_capacity(order.len() + placed.left.len()), Vec::new());
+    unread: &mut UnreadWrites<'_>,
+    meter: &BudgetMeter<'_>,
+) -> (Vec<u32>, Vec<RegisterOpRef>) {
+    let indexed_order = &insertion.indexed_order;
+    let order = indexed_order.order();
+    let (mut next, mut unplaced) =
+        (Vec::with_capacity(order.len() + insertion.unplaced.len()), Vec::new());
     let mut done = 0;
-    for stretch in stretches(facts, placed, margin) {
-        next.extend(&order[done..stretch.from]);
-        done = stretch.to;
-        match reordered(facts.history(), &stretch, placement, unread, meter) {
+    for segment in segments_to_repair(facts, insertion, margin) {
+        next.extend(&order[done..segment.from]);
+        done = segment.to;
+        match reorder_segment(facts.history(), &segment, indexed_order, unread, meter) {
             Some(found) => next.extend(found),
             None => {
-                next.extend(&order[stretch.from..stretch.to]);
-                left.extend(stretch.failed);
+                next.extend(&order[segment.from..segment.to]);
+                unplaced.extend(segment.failed);
             }
         }
     }
     next.extend(&order[done..]);
-    (next, left)
+    (next, unplaced)
 }
 
 /// Returns the segments around the unplaced compare-and-sets, sorted, with touching ones merged.
-fn stretches(facts: &Facts<'_>, placed: &Placed<'_>, margin: usize) -> Vec<Stretch> {
-    let placement = &placed.placement;
-    let order = placement.order();
-    let is_cut = |place: &usize| {
-        let next = order.get(*place).map(|&place| facts.meaning(place));
-        matches!(next, None | Some(Meaning::Wrote(_)))
+fn segments_to_repair(
+    facts: &RegisterHistory<'_>,
+    insertion: &CasInsertion<'_>,
+    margin: usize,
+) -> Vec<OrderSegment> {
+    let indexed_order = &insertion.indexed_order;
+    let order = indexed_order.order();
+    let is_boundary = |index: &usize| {
+        let next = order.get(*index).map(|&index| facts.effect(index));
+        matches!(next, None | Some(RegisterEffect::Wrote(_)))
     };
-    let mut ranges: Vec<(usize, usize, Place)> = placed
-        .left
+    let mut ranges: Vec<(usize, usize, RegisterOpRef)> = insertion
+        .unplaced
         .iter()
         .map(|&cas| {
-            let (first, last) = placement.fits(cas, 0);
-            let from = (0..first).rev().filter(is_cut).nth(margin - 1).unwrap_or(0);
-            let to = (last..order.len()).filter(is_cut).nth(margin - 1).unwrap_or(order.len());
+            let (first, last) = indexed_order.insertion_range(cas, 0);
+            let from = (0..first).rev().filter(is_boundary).nth(margin - 1).unwrap_or(0);
+            let to = (last..order.len()).filter(is_boundary).nth(margin - 1).unwrap_or(order.len());
             (from, to, cas)
         })
         .collect();
     ranges.sort_unstable();
-    let mut stretches: Vec<Stretch> = Vec::new();
+    let mut segments: Vec<OrderSegment> = Vec::new();
     for (from, to, cas) in ranges {
-        match stretches.last_mut() {
+        match segments.last_mut() {
             Some(last) if from <= last.to => {
                 last.to = last.to.max(to);
                 last.failed.push(cas);
             }
-            _ => stretches.push(Stretch { from, to, failed: vec![cas] }),
+            _ => segments.push(OrderSegment { from, to, failed: vec![cas] }),
         }
     }
-    stretches
+    segments
 }
 
 /// Searches for a linearization of `segment` that includes its failed compare-and-sets.
-fn reordered(
+fn reorder_segment(
     history: &History,
-    stretch: &Stretch,
-    placement: &Placement<'_>,
-    unread: &mut Unread<'_>,
-    meter: &Meter<'_>,
+    segment: &OrderSegment,
+    indexed_order: &IndexedOrder<'_>,
+    unread: &mut UnreadWrites<'_>,
+    meter: &BudgetMeter<'_>,
 ) -> Option<Vec<u32>> {
-    let failed = stretch.failed.iter().filter_map(|cas| cas.operation()).map(|place| place as u32);
-    let offered = unread.before(placement.earliest_ns(stretch.to));
-    let places =
-        placement.order()[stretch.from..stretch.to].iter().copied().chain(failed).chain(offered);
-    let register =
-        Register::of(places.map(|place| Item::at(history, place)), placement.value(stretch.from));
-    let meter = meter.at_most(CONFIGURATIONS_PER_OPERATION * register.items.len() as u64);
-    let Found::Valid(found) = search(&register, &meter) else {
+    let failed = segment.failed.iter().filter_map(|cas| cas.operation()).map(|index| index as u32);
+    let offered = unread.latest_invoked_by(indexed_order.earliest_ns(segment.to));
+    let indices = indexed_order.order()[segment.from..segment.to]
+        .iter()
+        .copied()
+        .chain(failed)
+        .chain(offered);
+    let register = RegisterProblem::new(
+        indices.map(|index| RegisterItem::from_history(history, index)),
+        indexed_order.value_before(segment.from),
+    );
+    let meter = meter.with_limit(CONFIGURATIONS_PER_OPERATION * register.items.len() as u64);
+    let FrontierResult::Valid(found) = search(&register, &meter) else {
         return None;
     };
-    unread.use_up(&found);
+    unread.remove_used(&found);
     Some(found)
 }
 
 /// Indeterminate writes that no read observed and that are not in the order. Each may be inserted
 /// once, anywhere after its invocation.
-struct Unread<'a> {
-    times: Times<'a>,
+struct UnreadWrites<'a> {
+    times: OperationTimes<'a>,
     /// Operation indices, in invocation order.
     writes: Vec<u32>,
 }
 
-impl<'a> Unread<'a> {
-    fn of(facts: &Facts<'a>, unread: &[Place]) -> Unread<'a> {
+impl<'a> UnreadWrites<'a> {
+    fn new(facts: &RegisterHistory<'a>, unread: &[RegisterOpRef]) -> UnreadWrites<'a> {
         let times = *facts.times();
-        let is_write = |place: &&Place| matches!(facts.meaning_at(**place), Meaning::Wrote(_));
-        let writes = unread.iter().filter(is_write).filter_map(|place| place.operation());
-        let mut writes: Vec<u32> = writes.map(|place| place as u32).collect();
-        writes.light_sort_by_key(|&place| (times.invoked_ns(Place::of(place)), place));
-        Unread { times, writes }
+        let is_write =
+            |index: &&RegisterOpRef| matches!(facts.effect_at(**index), RegisterEffect::Wrote(_));
+        let writes = unread.iter().filter(is_write).filter_map(|index| index.operation());
+        let mut writes: Vec<u32> = writes.map(|index| index as u32).collect();
+        writes.light_sort_by_key(|&index| (times.invoked_ns(RegisterOpRef::new(index)), index));
+        UnreadWrites { times, writes }
     }
 
     /// Returns the last `UNREAD_MAX` writes invoked at or before `time_ns`.
-    fn before(&self, time_ns: i64) -> Vec<u32> {
+    fn latest_invoked_by(&self, time_ns: i64) -> Vec<u32> {
         let end = self
             .writes
-            .partition_point(|&place| self.times.invoked_ns(Place::of(place)) <= time_ns);
+            .partition_point(|&index| self.times.invoked_ns(RegisterOpRef::new(index)) <= time_ns);
         self.writes[end.saturating_sub(UNREAD_MAX)..end].to_vec()
     }
 
-    fn use_up(&mut self, order: &[u32]) {
+    fn remove_used(&mut self, order: &[u32]) {
         let used: FxHashSet<u32> = order.iter().copied().collect();
-        self.writes.retain(|place| !used.contains(place));
+        self.writes.retain(|index| !used.contains(index));
     }
 }

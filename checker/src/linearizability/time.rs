@@ -9,34 +9,34 @@ use crate::history::History;
 /// Ordered by index, with the initial write last. Serialised as the index, or null.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "Option<u32>", into = "Option<u32>")]
-pub struct Place(u32);
+pub struct RegisterOpRef(u32);
 
-impl Place {
+impl RegisterOpRef {
     /// The implicit write of null that precedes every operation.
-    pub const INITIAL: Place = Place(u32::MAX);
+    pub const INITIAL: RegisterOpRef = RegisterOpRef(u32::MAX);
 
     /// Refers to the operation at `index`. A file has fewer than 2^32 lines, so indices fit.
     #[inline]
-    pub(super) fn of(place: u32) -> Place {
-        Place(place)
+    pub(super) fn new(index: u32) -> RegisterOpRef {
+        RegisterOpRef(index)
     }
 
     /// Returns the index into [`History::operations`], or `None` for the initial write.
     #[inline]
     pub fn operation(self) -> Option<usize> {
-        (self != Place::INITIAL).then_some(self.0 as usize)
+        (self != RegisterOpRef::INITIAL).then_some(self.0 as usize)
     }
 }
 
-impl From<Option<u32>> for Place {
-    fn from(place: Option<u32>) -> Place {
-        place.map_or(Place::INITIAL, Place)
+impl From<Option<u32>> for RegisterOpRef {
+    fn from(index: Option<u32>) -> RegisterOpRef {
+        index.map_or(RegisterOpRef::INITIAL, RegisterOpRef)
     }
 }
 
-impl From<Place> for Option<u32> {
-    fn from(place: Place) -> Option<u32> {
-        (place != Place::INITIAL).then_some(place.0)
+impl From<RegisterOpRef> for Option<u32> {
+    fn from(op_ref: RegisterOpRef) -> Option<u32> {
+        (op_ref != RegisterOpRef::INITIAL).then_some(op_ref.0)
     }
 }
 
@@ -46,19 +46,19 @@ impl From<Place> for Option<u32> {
 /// `a` precedes `b` exactly if `returned_ns(a) < invoked_ns(b)`. If clocks may differ by E, returns
 /// count as E later, so only operations more than E apart are ordered.
 #[derive(Clone, Copy)]
-pub(super) struct Times<'a> {
+pub(super) struct OperationTimes<'a> {
     history: &'a History,
     clock_error_ns: i64,
 }
 
-impl<'a> Times<'a> {
+impl<'a> OperationTimes<'a> {
     /// A time after every event.
     pub(super) const NEVER: i64 = i64::MAX;
     /// A time before every event.
-    const ALWAYS: i64 = i64::MIN;
+    const BEFORE_START: i64 = i64::MIN;
 
-    pub(super) fn of(history: &'a History) -> Times<'a> {
-        Times { history, clock_error_ns: finite(history.clock_error_ns()) }
+    pub(super) fn new(history: &'a History) -> OperationTimes<'a> {
+        OperationTimes { history, clock_error_ns: clamp_finite(history.clock_error_ns()) }
     }
 
     pub(super) fn history(&self) -> &'a History {
@@ -66,27 +66,27 @@ impl<'a> Times<'a> {
     }
 
     #[inline]
-    pub(super) fn invoked_ns(&self, place: Place) -> i64 {
-        place
-            .operation()
-            .map_or(Self::ALWAYS, |place| finite(self.history.operations[place].invoked_ns))
+    pub(super) fn invoked_ns(&self, op_ref: RegisterOpRef) -> i64 {
+        op_ref.operation().map_or(Self::BEFORE_START, |op_ref| {
+            clamp_finite(self.history.operations[op_ref].invoked_ns)
+        })
     }
 
     #[inline]
-    pub(super) fn returned_ns(&self, place: Place) -> i64 {
-        let Some(place) = place.operation() else { return Self::ALWAYS };
-        match self.history.operations[place].returned_ns() {
+    pub(super) fn returned_ns(&self, op_ref: RegisterOpRef) -> i64 {
+        let Some(op_ref) = op_ref.operation() else { return Self::BEFORE_START };
+        match self.history.operations[op_ref].returned_ns() {
             Some(returned_ns) => {
-                finite(finite(returned_ns).saturating_add(self.clock_error_ns) as u64)
+                clamp_finite(clamp_finite(returned_ns).saturating_add(self.clock_error_ns) as u64)
             }
             None => Self::NEVER,
         }
     }
 
     /// Returns the operation's return time, or its invocation time if it never returned.
-    pub(super) fn seen_ns(&self, place: Place) -> i64 {
-        match self.returned_ns(place) {
-            Self::NEVER => self.invoked_ns(place),
+    pub(super) fn last_event_ns(&self, op_ref: RegisterOpRef) -> i64 {
+        match self.returned_ns(op_ref) {
+            Self::NEVER => self.invoked_ns(op_ref),
             returned_ns => returned_ns,
         }
     }
@@ -95,6 +95,6 @@ impl<'a> Times<'a> {
 /// Clamps a time to lie strictly between the two infinities. The history reader rejects times that
 /// would be clamped.
 #[inline]
-fn finite(time_ns: u64) -> i64 {
+fn clamp_finite(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(i64::MAX).min(i64::MAX - 1)
 }

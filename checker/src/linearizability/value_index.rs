@@ -14,54 +14,54 @@ const NONE: u32 = u32::MAX;
 
 /// Maximum array slots per operation of the key. A map costs 18 to 37 bytes per value, so four
 /// slots cost no more.
-const PLACES_PER_OPERATION: usize = 4;
+const SLOTS_PER_OPERATION: usize = 4;
 
 /// A map from register values to cluster indices.
 pub(super) struct ValueIndex {
     /// The cluster of each integer from 0 up to the largest one inserted.
-    counted: Vec<u32>,
+    dense: Vec<u32>,
     /// Maximum length of `dense`.
-    counted_max: usize,
+    dense_len_max: usize,
     /// Clusters of all other values. Never iterated, because its order is arbitrary.
-    others: FxHashMap<ValueId, u32>,
+    sparse: FxHashMap<ValueId, u32>,
 }
 
 impl ValueIndex {
     /// Creates an empty index for a key with `count` operations.
     pub(super) fn for_operations(count: usize) -> ValueIndex {
         ValueIndex {
-            counted: Vec::new(),
-            counted_max: count.saturating_mul(PLACES_PER_OPERATION),
-            others: FxHashMap::default(),
+            dense: Vec::new(),
+            dense_len_max: count.saturating_mul(SLOTS_PER_OPERATION),
+            sparse: FxHashMap::default(),
         }
     }
 
     /// Returns the cluster of `value`, if it has one.
     pub(super) fn get(&self, value: ValueId) -> Option<u32> {
-        match self.place(value) {
-            Some(place) => self.counted.get(place).copied().filter(|cluster| *cluster != NONE),
-            None => self.others.get(&value).copied(),
+        match self.dense_slot(value) {
+            Some(slot) => self.dense.get(slot).copied().filter(|cluster| *cluster != NONE),
+            None => self.sparse.get(&value).copied(),
         }
     }
 
     /// Returns the cluster of `value`, first assigning `new` if it has none.
     pub(super) fn get_or_insert(&mut self, value: ValueId, new: u32) -> u32 {
-        let Some(place) = self.place(value) else {
-            return *self.others.entry(value).or_insert(new);
+        let Some(slot) = self.dense_slot(value) else {
+            return *self.sparse.entry(value).or_insert(new);
         };
-        if place >= self.counted.len() {
-            self.counted.resize(place + 1, NONE);
+        if slot >= self.dense.len() {
+            self.dense.resize(slot + 1, NONE);
         }
-        let cluster = &mut self.counted[place];
+        let cluster = &mut self.dense[slot];
         if *cluster == NONE {
             *cluster = new;
         }
         *cluster
     }
 
-    fn place(&self, value: ValueId) -> Option<usize> {
-        let place = usize::try_from(value.integer()?).ok()?;
-        (place < self.counted_max).then_some(place)
+    fn dense_slot(&self, value: ValueId) -> Option<usize> {
+        let slot = usize::try_from(value.integer()?).ok()?;
+        (slot < self.dense_len_max).then_some(slot)
     }
 }
 
@@ -74,7 +74,7 @@ mod tests {
         let mut index = ValueIndex::for_operations(5);
         let integers = [0, 7, 3, 19, 20, 21, -1, i64::MAX / 2, -4_611_686_018_427_387_904];
         let values: Vec<ValueId> =
-            integers.into_iter().filter_map(ValueId::of_integer).chain([ValueId::NULL]).collect();
+            integers.into_iter().filter_map(ValueId::from_integer).chain([ValueId::NULL]).collect();
         assert_eq!(values.len(), integers.len() + 1);
         for (cluster, &value) in (0..).zip(&values) {
             assert_eq!(index.get(value), None);
@@ -84,7 +84,7 @@ mod tests {
         for (cluster, &value) in (0..).zip(&values) {
             assert_eq!(index.get(value), Some(cluster));
         }
-        assert_eq!(index.get(ValueId::of_integer(5).unwrap()), None);
-        assert_eq!(index.counted.len(), 20, "no further than four places per operation");
+        assert_eq!(index.get(ValueId::from_integer(5).unwrap()), None);
+        assert_eq!(index.dense.len(), 20, "no further than four places per operation");
     }
 }

@@ -18,24 +18,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::budget::Meter;
-use super::frontier::{Found, Item, Register, search};
-use super::meaning::Meaning;
-use super::time::{Place, Times};
+use super::budget::BudgetMeter;
+use super::effect::RegisterEffect;
+use super::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use super::time::{OperationTimes, RegisterOpRef};
 use crate::history::History;
 use crate::history::values::ValueId;
 use crate::sorting::LightSort as _;
 
 /// A time window of register operations that has no linearization.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Window {
+pub struct RegisterWindow {
     /// The operation that fixes the register's value at the start, or [`RegisterOpRef::INITIAL`]
     /// for the initial null.
-    pub anchor: Place,
+    pub anchor: RegisterOpRef,
     /// The operation whose return ends the window and makes the violation certain.
-    pub unplaceable: Place,
+    pub unplaceable: RegisterOpRef,
     /// The window's operations, sorted, without the anchor.
-    pub operations: Vec<Place>,
+    pub operations: Vec<RegisterOpRef>,
 }
 
 /// Search budget of one shrinking attempt, in configurations.
@@ -49,217 +49,245 @@ const ATTEMPTS_MAX: usize = 200;
 
 /// Returns the smallest window found among the operations at `indices`, which are not linearizable
 /// up to the return of `unplaceable`.
-pub(super) fn shrunk(
+pub(super) fn shrink_to_window(
     history: &History,
-    places: &[u32],
-    unplaceable: Place,
-    meter: &Meter<'_>,
-) -> Window {
-    let shrink = Shrink { history, places, unplaceable, meter: meter.for_shrinking() };
-    let window = shrink.anchored();
-    shrink.without_values(shrink.without_reads(window))
+    indices: &[u32],
+    unplaceable: RegisterOpRef,
+    meter: &BudgetMeter<'_>,
+) -> RegisterWindow {
+    let shrinker = RegisterShrinker { history, indices, unplaceable, meter: meter.for_shrinking() };
+    let window = shrinker.window_with_latest_anchor();
+    shrinker.drop_values(shrinker.drop_reads(window))
 }
 
 /// Looks for a non-linearizable window that starts and ends within `margin` operations of `middle`.
-pub(super) fn around(
+pub(super) fn find_window_around(
     history: &History,
-    places: &[u32],
-    middle: Place,
+    indices: &[u32],
+    middle: RegisterOpRef,
     margin: usize,
-    meter: &Meter<'_>,
-) -> Option<Window> {
-    let times = Times::of(history);
+    meter: &BudgetMeter<'_>,
+) -> Option<RegisterWindow> {
+    let times = OperationTimes::new(history);
     let (invoked_ns, returned_ns) = (times.invoked_ns(middle), times.returned_ns(middle));
     let mut before = Vec::new();
     let mut after = Vec::new();
-    for place in places.iter().map(|&place| Place::of(place)) {
-        let at_ns = times.returned_ns(place);
-        if at_ns < invoked_ns && anchored_value(history, place).is_some() {
-            before.push((at_ns, place));
-        } else if at_ns >= returned_ns && at_ns != Times::NEVER {
-            after.push((at_ns, place));
+    for op_ref in indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref)) {
+        let at_ns = times.returned_ns(op_ref);
+        if at_ns < invoked_ns && anchor_value(history, op_ref).is_some() {
+            before.push((at_ns, op_ref));
+        } else if at_ns >= returned_ns && at_ns != OperationTimes::NEVER {
+            after.push((at_ns, op_ref));
         }
     }
     before.sort_unstable();
     let last = margin.min(after.len()).checked_sub(1)?;
     let end = after.select_nth_unstable(last).1.1;
-    let shrink = Shrink {
+    let shrinker = RegisterShrinker {
         history,
-        places,
+        indices,
         unplaceable: end,
         // This is a search, not shrinking, so only the per-attempt limit applies.
-        meter: meter.at_most(u64::MAX),
+        meter: meter.with_limit(u64::MAX),
     };
     // Changes that overlap the anchor become optional, so an earlier anchor may miss a violation
     // that a nearer one shows.
     let distances = std::iter::successors(Some(1_usize), |distance| distance.checked_mul(2));
     let anchors = distances.take_while(|distance| *distance <= margin.min(before.len()));
     let anchors = anchors.map(|distance| before[before.len() - distance].1);
-    let beginning = (margin > before.len()).then_some(Place::INITIAL);
+    let beginning = (margin > before.len()).then_some(RegisterOpRef::INITIAL);
     let found = anchors.chain(beginning).find_map(|anchor| {
-        let operations = shrink.within(anchor, end);
-        let unplaceable = shrink.contradiction(anchor, end, &operations)?;
-        Some(shrink.window(anchor, unplaceable, operations))
+        let operations = shrinker.operations_between(anchor, end);
+        let unplaceable = shrinker.find_unplaceable(anchor, end, &operations)?;
+        Some(shrinker.build_window(anchor, unplaceable, operations))
     });
-    let shrink = Shrink { meter: shrink.meter.for_shrinking(), ..shrink };
-    found.map(|window| shrink.without_values(shrink.without_reads(window)))
+    let shrinker = RegisterShrinker { meter: shrinker.meter.for_shrinking(), ..shrinker };
+    found.map(|window| shrinker.drop_values(shrinker.drop_reads(window)))
 }
 
 /// Returns the register's value just after `anchor` took effect, if the operation determines it.
-pub(super) fn anchored_value(history: &History, anchor: Place) -> Option<ValueId> {
-    let meaning = Meaning::at(history, anchor);
-    meaning.written().or(meaning.found())
+pub(super) fn anchor_value(history: &History, anchor: RegisterOpRef) -> Option<ValueId> {
+    let effect = RegisterEffect::from_op_ref(history, anchor);
+    effect.written().or(effect.observed())
 }
 
 /// Returns the operation as cut to the window from `anchor` to `unplaceable`, or `None` if the
 /// window drops it.
-pub(super) fn windowed(
+pub(super) fn item_in_window(
     history: &History,
-    place: Place,
-    anchor: Place,
-    unplaceable: Place,
-) -> Option<Item> {
-    let times = Times::of(history);
-    let mut item = Item::at(history, place.operation()? as u32);
-    let is_change = item.meaning.written().is_some();
+    op_ref: RegisterOpRef,
+    anchor: RegisterOpRef,
+    unplaceable: RegisterOpRef,
+) -> Option<RegisterItem> {
+    let times = OperationTimes::new(history);
+    let mut item = RegisterItem::from_history(history, op_ref.operation()? as u32);
+    let is_change = item.effect.written().is_some();
     let end_ns = times.returned_ns(unplaceable);
-    if place == anchor
+    if op_ref == anchor
         || item.invoked_ns > end_ns
         || item.returned_ns < times.invoked_ns(anchor)
-        || item.meaning == Meaning::Nothing
+        || item.effect == RegisterEffect::NoEffect
     {
         return None;
     }
-    let overlaps_anchor = anchor != Place::INITIAL && item.invoked_ns <= times.returned_ns(anchor);
+    let overlaps_anchor =
+        anchor != RegisterOpRef::INITIAL && item.invoked_ns <= times.returned_ns(anchor);
     if overlaps_anchor || item.returned_ns > end_ns {
-        item.returned_ns = Times::NEVER;
+        item.returned_ns = OperationTimes::NEVER;
     }
-    (is_change || item.returned_ns != Times::NEVER).then_some(item)
+    (is_change || item.returned_ns != OperationTimes::NEVER).then_some(item)
 }
 
 /// Returns the values that an operation writes or observes.
-pub(super) fn values_of(meaning: Meaning) -> impl Iterator<Item = ValueId> {
-    meaning.written().into_iter().chain(meaning.found())
+pub(super) fn involved_values(effect: RegisterEffect) -> impl Iterator<Item = ValueId> {
+    effect.written().into_iter().chain(effect.observed())
 }
 
-struct Shrink<'a> {
+struct RegisterShrinker<'a> {
     history: &'a History,
-    places: &'a [u32],
-    unplaceable: Place,
-    meter: Meter<'a>,
+    indices: &'a [u32],
+    unplaceable: RegisterOpRef,
+    meter: BudgetMeter<'a>,
 }
 
-impl Shrink<'_> {
+impl RegisterShrinker<'_> {
     /// Returns the first operation that cannot be linearized, or `None` if `operations` are
     /// linearizable or the budget runs out.
-    fn contradiction(
+    fn find_unplaceable(
         &self,
-        anchor: Place,
-        unplaceable: Place,
-        operations: &[Place],
-    ) -> Option<Place> {
-        self.meter.take(operations.len() as u64 / OPERATIONS_PER_CONFIGURATION);
-        if self.meter.left() == 0 {
+        anchor: RegisterOpRef,
+        unplaceable: RegisterOpRef,
+        operations: &[RegisterOpRef],
+    ) -> Option<RegisterOpRef> {
+        self.meter.charge(operations.len() as u64 / OPERATIONS_PER_CONFIGURATION);
+        if self.meter.remaining() == 0 {
             return None;
         }
-        let initial = anchored_value(self.history, anchor)?;
+        let initial = anchor_value(self.history, anchor)?;
         let items = operations
             .iter()
-            .filter_map(|&place| windowed(self.history, place, anchor, unplaceable));
-        let register = Register::of(items, initial);
-        match self.meter.lend(CONFIGURATIONS_PER_ATTEMPT, |meter| search(&register, meter)) {
-            Found::Invalid(item) => register.items[item].place.map(Place::of),
+            .filter_map(|&op_ref| item_in_window(self.history, op_ref, anchor, unplaceable));
+        let register = RegisterProblem::new(items, initial);
+        match self.meter.run_limited(CONFIGURATIONS_PER_ATTEMPT, |meter| search(&register, meter)) {
+            FrontierResult::Invalid(item) => register.items[item].index.map(RegisterOpRef::new),
             _ => None,
         }
     }
 
     /// Returns the window with the latest anchor that works, trying those 1, 2, 4, … operations
     /// before the end.
-    fn anchored(&self) -> Window {
-        let times = Times::of(self.history);
+    fn window_with_latest_anchor(&self) -> RegisterWindow {
+        let times = OperationTimes::new(self.history);
         let end_ns = times.returned_ns(self.unplaceable);
-        let known = |place: &Place| {
-            times.returned_ns(*place) < end_ns && anchored_value(self.history, *place).is_some()
+        let known = |op_ref: &RegisterOpRef| {
+            times.returned_ns(*op_ref) < end_ns && anchor_value(self.history, *op_ref).is_some()
         };
-        let mut anchors: Vec<Place> =
-            self.places.iter().map(|&place| Place::of(place)).filter(known).collect();
-        anchors.light_sort_by_key(|&place| (times.returned_ns(place), place));
+        let mut anchors: Vec<RegisterOpRef> =
+            self.indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref)).filter(known).collect();
+        anchors.light_sort_by_key(|&op_ref| (times.returned_ns(op_ref), op_ref));
         let distances = std::iter::successors(Some(1_usize), |distance| distance.checked_mul(2));
         for distance in distances.take_while(|distance| *distance <= anchors.len()) {
             let anchor = anchors[anchors.len() - distance];
-            let operations = self.within(anchor, self.unplaceable);
-            if let Some(unplaceable) = self.contradiction(anchor, self.unplaceable, &operations) {
-                return self.window(anchor, unplaceable, operations);
+            let operations = self.operations_between(anchor, self.unplaceable);
+            if let Some(unplaceable) = self.find_unplaceable(anchor, self.unplaceable, &operations)
+            {
+                return self.build_window(anchor, unplaceable, operations);
             }
         }
-        let operations = self.within(Place::INITIAL, self.unplaceable);
-        self.window(Place::INITIAL, self.unplaceable, operations)
+        let operations = self.operations_between(RegisterOpRef::INITIAL, self.unplaceable);
+        self.build_window(RegisterOpRef::INITIAL, self.unplaceable, operations)
     }
 
-    fn within(&self, anchor: Place, unplaceable: Place) -> Vec<Place> {
-        let places = self.places.iter().map(|&place| Place::of(place));
-        places
-            .filter(|&place| windowed(self.history, place, anchor, unplaceable).is_some())
+    fn operations_between(
+        &self,
+        anchor: RegisterOpRef,
+        unplaceable: RegisterOpRef,
+    ) -> Vec<RegisterOpRef> {
+        let indices = self.indices.iter().map(|&op_ref| RegisterOpRef::new(op_ref));
+        indices
+            .filter(|&op_ref| item_in_window(self.history, op_ref, anchor, unplaceable).is_some())
             .collect()
     }
 
     /// Builds the window from `anchor` to `unplaceable`, keeping those of `operations` that lie in
     /// it.
-    fn window(&self, anchor: Place, unplaceable: Place, mut operations: Vec<Place>) -> Window {
-        operations.retain(|&place| windowed(self.history, place, anchor, unplaceable).is_some());
-        Window { anchor, unplaceable, operations }
+    fn build_window(
+        &self,
+        anchor: RegisterOpRef,
+        unplaceable: RegisterOpRef,
+        mut operations: Vec<RegisterOpRef>,
+    ) -> RegisterWindow {
+        operations
+            .retain(|&op_ref| item_in_window(self.history, op_ref, anchor, unplaceable).is_some());
+        RegisterWindow { anchor, unplaceable, operations }
     }
 
     /// Drops as many reads and failed compare-and-sets as possible, in chunks of halving size.
-    fn without_reads(&self, mut window: Window) -> Window {
-        let is_read = |place: &Place| Meaning::at(self.history, *place).written().is_none();
+    fn drop_reads(&self, mut window: RegisterWindow) -> RegisterWindow {
+        let is_read = |op_ref: &RegisterOpRef| {
+            RegisterEffect::from_op_ref(self.history, *op_ref).written().is_none()
+        };
         let mut attempts = 0;
-        let reads = window.operations.iter().filter(|place| is_read(place)).count();
-        let mut at_once = reads;
-        while at_once > 0 && attempts < ATTEMPTS_MAX {
-            let reads: Vec<Place> = window.operations.iter().copied().filter(is_read).collect();
-            for dropped in reads.chunks(at_once) {
+        let reads = window.operations.iter().filter(|op_ref| is_read(op_ref)).count();
+        let mut chunk_len = reads;
+        while chunk_len > 0 && attempts < ATTEMPTS_MAX {
+            let reads: Vec<RegisterOpRef> =
+                window.operations.iter().copied().filter(is_read).collect();
+            for dropped in reads.chunks(chunk_len) {
                 attempts += 1;
-                let dropped: BTreeSet<Place> =
-                    dropped.iter().copied().filter(|&place| place != window.unplaceable).collect();
-                window = self.without(window, &dropped);
+                let dropped: BTreeSet<RegisterOpRef> = dropped
+                    .iter()
+                    .copied()
+                    .filter(|&op_ref| op_ref != window.unplaceable)
+                    .collect();
+                window = self.try_drop(window, &dropped);
             }
-            at_once /= 2;
+            chunk_len /= 2;
         }
         window
     }
 
     /// Tries to drop each group of values with all its operations.
-    fn without_values(&self, mut window: Window) -> Window {
-        let other =
-            |place: &Place| matches!(Meaning::at(self.history, *place), Meaning::SawOther(_));
-        if window.operations.iter().any(other) {
+    fn drop_values(&self, mut window: RegisterWindow) -> RegisterWindow {
+        let is_failed_cas = |op_ref: &RegisterOpRef| {
+            matches!(
+                RegisterEffect::from_op_ref(self.history, *op_ref),
+                RegisterEffect::ObservedOther(_)
+            )
+        };
+        if window.operations.iter().any(is_failed_cas) {
             return window;
         }
-        for value in self.groups(&window).into_iter().take(ATTEMPTS_MAX) {
-            let belongs = |place: &&Place| {
-                values_of(Meaning::at(self.history, **place)).any(|of| value.contains(&of))
+        for value in self.value_groups(&window).into_iter().take(ATTEMPTS_MAX) {
+            let belongs = |op_ref: &&RegisterOpRef| {
+                involved_values(RegisterEffect::from_op_ref(self.history, **op_ref))
+                    .any(|other_value| value.contains(&other_value))
             };
             let dropped = window.operations.iter().filter(belongs).copied().collect();
-            window = self.without(window, &dropped);
+            window = self.try_drop(window, &dropped);
         }
         window
     }
 
     /// Groups the window's values by the compare-and-sets that link them, omitting the initial
     /// value's group.
-    fn groups(&self, window: &Window) -> Vec<BTreeSet<ValueId>> {
+    fn value_groups(&self, window: &RegisterWindow) -> Vec<BTreeSet<ValueId>> {
         let mut groups: Vec<BTreeSet<ValueId>> = Vec::new();
-        let meanings: BTreeMap<Place, Meaning> = self
-            .places
+        let effects: BTreeMap<RegisterOpRef, RegisterEffect> = self
+            .indices
             .iter()
-            .map(|&place| (Place::of(place), Meaning::at(self.history, Place::of(place))))
+            .map(|&op_ref| {
+                (
+                    RegisterOpRef::new(op_ref),
+                    RegisterEffect::from_op_ref(self.history, RegisterOpRef::new(op_ref)),
+                )
+            })
             .collect();
-        for (&place, &meaning) in &meanings {
-            if windowed(self.history, place, window.anchor, window.unplaceable).is_none() {
+        for (&op_ref, &effect) in &effects {
+            if item_in_window(self.history, op_ref, window.anchor, window.unplaceable).is_none() {
                 continue;
             }
-            let mut group: BTreeSet<ValueId> = values_of(meaning).collect();
+            let mut group: BTreeSet<ValueId> = involved_values(effect).collect();
             groups.retain_mut(|known| {
                 let bound = !known.is_disjoint(&group);
                 if bound {
@@ -269,20 +297,24 @@ impl Shrink<'_> {
             });
             groups.push(group);
         }
-        let initial = anchored_value(self.history, window.anchor);
+        let initial = anchor_value(self.history, window.anchor);
         groups.retain(|group| initial.is_none_or(|initial| !group.contains(&initial)));
         groups
     }
 
-    fn without(&self, window: Window, dropped: &BTreeSet<Place>) -> Window {
+    fn try_drop(
+        &self,
+        window: RegisterWindow,
+        dropped: &BTreeSet<RegisterOpRef>,
+    ) -> RegisterWindow {
         if dropped.is_empty() {
             return window;
         }
-        let operations: Vec<Place> =
-            window.operations.iter().copied().filter(|place| !dropped.contains(place)).collect();
-        match self.contradiction(window.anchor, window.unplaceable, &operations) {
+        let operations: Vec<RegisterOpRef> =
+            window.operations.iter().copied().filter(|op_ref| !dropped.contains(op_ref)).collect();
+        match self.find_unplaceable(window.anchor, window.unplaceable, &operations) {
             // The smaller window may be refuted earlier, and then ends there.
-            Some(unplaceable) => self.window(window.anchor, unplaceable, operations),
+            Some(unplaceable) => self.build_window(window.anchor, unplaceable, operations),
             None => window,
         }
     }

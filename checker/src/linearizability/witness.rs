@@ -3,9 +3,9 @@
 
 mod chain;
 mod claims;
-mod described;
+mod describe;
 mod external;
-mod heart;
+mod highlight;
 mod invariant;
 mod lines;
 mod model;
@@ -16,31 +16,31 @@ mod texts;
 
 use std::collections::BTreeMap;
 
-pub use self::heart::Heart;
-pub(crate) use self::model::is_of_transactions;
+pub use self::highlight::FailingOperation;
+pub(crate) use self::model::is_transactional;
 use super::certificate::Certificate;
-use super::{KeyResult, Place, window};
-use crate::escape::visible;
+use super::{KeyResult, RegisterOpRef, window};
+use crate::escape::printable;
 use crate::history::History;
-use crate::history::operation::{Function, Operation, Outcome};
+use crate::history::operation::{OpFunction, Operation, Outcome};
 use crate::sorting::LightSort as _;
 
 /// A small subhistory that still shows the violation, with its explanation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Witness {
+pub struct LinearizabilityWitness {
     /// The unescaped key, or `None` for keyless operations.
     pub key: Option<String>,
     /// The noun and name by which reports call the object, unless it is a single-key register.
     subject: Option<(&'static str, Option<String>)>,
     /// Verb phrase that replaces "is not linearizable" after the object's name, such as
     /// `lost an element`.
-    breach: Option<&'static str>,
+    violation: Option<&'static str>,
     /// The operation for a diagram to highlight. `None` for a single-key register, where the
     /// operations determine it.
-    pub heart: Option<Heart>,
+    pub heart: Option<FailingOperation>,
     /// The certificate's operations and the compare-and-sets that produced their values, in
     /// invocation order.
-    pub operations: Vec<WitnessOperation>,
+    pub operations: Vec<WitnessRow>,
     /// One-sentence description of the violation: lower case, no full stop, untrusted text escaped.
     pub sentence: String,
     /// Supporting facts that the sentence relies on, one per line.
@@ -60,11 +60,11 @@ pub struct Witness {
 
 /// One operation of a witness, with unescaped names and values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WitnessOperation {
+pub struct WitnessRow {
     /// Number of the logical process that ran the operation.
     pub process: u64,
     /// The process name and the invocation and return times, formatted for display.
-    pub shown: Shown,
+    pub shown: OperationLabels,
     /// The node that received the request.
     pub node: Option<String>,
     /// The key that the operation acts on, if any.
@@ -102,7 +102,7 @@ pub struct WitnessOperation {
 
 /// An operation's process and times, formatted for display.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct OperationLabels {
     /// The process's number or name.
     pub process: String,
     /// The formatted invocation time.
@@ -112,17 +112,17 @@ pub struct Shown {
 }
 
 /// Fills in each operation's display labels, using the file's process names and clock.
-fn show(history: &History, operations: &mut [WitnessOperation], digits: usize) {
+fn fill_labels(history: &History, operations: &mut [WitnessRow], digits: usize) {
     for operation in operations {
-        let returned = operation.returned_ns.map(|time_ns| history.moment(time_ns, digits));
-        operation.shown = Shown {
+        let returned = operation.returned_ns.map(|time_ns| history.format_time(time_ns, digits));
+        operation.shown = OperationLabels {
             // A merged operation belongs to no single process.
             process: if operation.folded == 0 {
                 history.process_name(operation.process).into_owned()
             } else {
                 "-".to_owned()
             },
-            invoked: history.moment(operation.invoked_ns, digits),
+            invoked: history.format_time(operation.invoked_ns, digits),
             returned: returned.unwrap_or_else(|| "unknown".to_owned()),
         };
     }
@@ -131,46 +131,49 @@ fn show(history: &History, operations: &mut [WitnessOperation], digits: usize) {
 /// Maximum characters of a value, key or name in a sentence or table.
 const SHOWN_CHARS_MAX: usize = 40;
 
-impl Witness {
+impl LinearizabilityWitness {
     /// Builds the witness of an invalid register key, or returns `None` for any other verdict.
-    pub fn of(history: &History, result: &KeyResult) -> Option<Witness> {
+    pub fn from_key_result(
+        history: &History,
+        result: &KeyResult,
+    ) -> Option<LinearizabilityWitness> {
         let certificate = result.certificate.clone()?;
-        let digits = sentence::digits(history, &certificate);
-        let words = sentence::Words { history, digits };
-        let named = certificate.operations();
+        let digits = sentence::time_digits(history, &certificate);
+        let explainer = sentence::CertificateExplainer { history, digits };
+        let cited = certificate.operations();
         let all = match certificate {
             // A window is already self-contained.
-            Certificate::Window(_) => named.clone(),
-            _ => chain::with_links(history, result.key, &named),
+            Certificate::Window(_) => cited.clone(),
+            _ => chain::add_linking_writers(history, result.key, &cited),
         };
         let anchor = match &certificate {
             Certificate::Window(window) => window
                 .anchor
                 .operation()
-                .filter(|&place| history.operations[place].f != Function::Write),
+                .filter(|&index| history.operations[index].f != OpFunction::Write),
             _ => None,
         };
-        let mut operations: Vec<WitnessOperation> = all
+        let mut operations: Vec<WitnessRow> = all
             .into_iter()
-            .map(|place| WitnessOperation {
-                link: named.binary_search(&place).is_err(),
-                stands_for_write: (anchor == Some(place))
-                    .then(|| window::anchored_value(history, Place::of(place as u32)))
+            .map(|index| WitnessRow {
+                link: cited.binary_search(&index).is_err(),
+                stands_for_write: (anchor == Some(index))
+                    .then(|| window::anchor_value(history, RegisterOpRef::new(index as u32)))
                     .flatten()
-                    .map(|value| history.shown_value(value).into_owned()),
-                ..WitnessOperation::of(history, &history.operations[place])
+                    .map(|value| history.display_value(value).into_owned()),
+                ..WitnessRow::from_operation(history, &history.operations[index])
             })
             .collect();
         operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
-        show(history, &mut operations, digits);
-        Some(Witness {
+        fill_labels(history, &mut operations, digits);
+        Some(LinearizabilityWitness {
             key: result.key.and_then(|key| history.keys.get(key.index())).map(str::to_owned),
             subject: None,
-            breach: None,
+            violation: None,
             heart: None,
             operations,
-            sentence: words.sentence(&certificate),
-            because: words.because(&certificate),
+            sentence: explainer.sentence(&certificate),
+            because: explainer.supporting_facts(&certificate),
             digits,
             clock_error_ns: history.clock_error_ns(),
             spellings: Vec::new(),
@@ -181,7 +184,7 @@ impl Witness {
     }
 
     /// Returns whether an add returned a counter value that happens to equal its argument.
-    fn looks_like_echo(&self, operation: &WitnessOperation) -> bool {
+    fn looks_like_echo(&self, operation: &WitnessRow) -> bool {
         self.numbered.contains(&operation.f.as_str())
             && operation.outcome == Outcome::Ok
             && operation.folded == 0
@@ -207,32 +210,32 @@ impl Witness {
     /// Returns the phrase that follows the object's name, such as `is not linearizable` or
     /// `lost an element`.
     pub fn verb(&self) -> &'static str {
-        self.breach.unwrap_or("is not linearizable")
+        self.violation.unwrap_or("is not linearizable")
     }
 
     /// Returns the object's name for a report, such as "key `k3`", "queue `q`" or, without a key,
     /// "the register".
     pub fn key_name(&self) -> String {
         match self.subject() {
-            (noun, Some(name)) => format!("{noun} `{}`", visible(name, SHOWN_CHARS_MAX)),
+            (noun, Some(name)) => format!("{noun} `{}`", printable(name, SHOWN_CHARS_MAX)),
             (noun, None) => format!("the {noun}"),
         }
     }
 }
 
-impl WitnessOperation {
-    fn of(history: &History, operation: &Operation) -> WitnessOperation {
+impl WitnessRow {
+    fn from_operation(history: &History, operation: &Operation) -> WitnessRow {
         let failed = operation.outcome == Outcome::Fail;
-        let seen = operation.observed().filter(|_| failed && operation.f == Function::Cas);
-        WitnessOperation {
+        let seen = operation.observed().filter(|_| failed && operation.f == OpFunction::Cas);
+        WitnessRow {
             process: operation.process,
-            shown: Shown::default(),
+            shown: OperationLabels::default(),
             node: history.node(operation).map(str::to_owned),
             key: history.key(operation).map(str::to_owned),
             f: history.function(operation).to_owned(),
             asked: None,
             value: value_json(history, operation),
-            seen: seen.map(|seen| history.shown_value(seen).into_owned()),
+            seen: seen.map(|seen| history.display_value(seen).into_owned()),
             error_kind: failed.then(|| history.error_kind(operation).map(str::to_owned)).flatten(),
             stands_for_write: None,
             link: false,
@@ -249,8 +252,15 @@ impl WitnessOperation {
 /// Returns, as JSON text, a write's value, a read's result or a compare-and-set's pair.
 fn value_json(history: &History, operation: &Operation) -> String {
     let value = match operation.f {
-        Function::Read => operation.observed(),
+        OpFunction::Read => operation.observed(),
         _ => Some(operation.argument),
     };
-    value.map_or_else(|| "null".to_owned(), |value| history.shown_value(value).into_owned())
+    value.map_or_else(|| "null".to_owned(), |value| history.display_value(value).into_owned())
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    FailingOperation as Heart, LinearizabilityWitness as Witness, OperationLabels as Shown,
+    WitnessRow as WitnessOperation,
+};

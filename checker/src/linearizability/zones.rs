@@ -40,45 +40,45 @@ mod chains;
 
 use rustc_hash::FxHashMap;
 
-use self::by_value::{ByValue, Repeated};
-use self::chains::Chains;
-use super::certificate::{Best, Certificate, Side};
-use super::meaning::{Facts, Meaning};
+use self::by_value::{ClusterBuilder, RepeatedValue};
+use self::chains::CasChains;
+use super::certificate::{BestCertificate, Certificate, OverlapSide};
+use super::effect::{RegisterEffect, RegisterHistory};
 use super::nearly_sorted;
-use super::time::{Place, Times};
+use super::time::{OperationTimes, RegisterOpRef};
 
 /// The write and the reads of one value, summarised by their earliest return and latest invocation.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cluster {
-    pub(super) write: Place,
+pub(super) struct ValueCluster {
+    pub(super) write: RegisterOpRef,
     /// The operation that returned first, at `first_ns`.
-    pub(super) first: Place,
+    pub(super) first: RegisterOpRef,
     pub(super) first_ns: i64,
     /// The operation that was invoked last, at `last_ns`.
-    pub(super) last: Place,
+    pub(super) last: RegisterOpRef,
     pub(super) last_ns: i64,
     /// Whether any read observed the value.
-    read: bool,
+    is_read: bool,
     /// Whether the value has another writer, in which case its reads are set aside.
     repeated: bool,
 }
 
-impl Cluster {
-    fn of_write(times: &Times<'_>, write: Place) -> Cluster {
+impl ValueCluster {
+    fn from_write(times: &OperationTimes<'_>, write: RegisterOpRef) -> ValueCluster {
         let first_ns = times.returned_ns(write);
-        Cluster {
+        ValueCluster {
             write,
             first: write,
             first_ns,
             last: write,
             last_ns: times.invoked_ns(write),
-            read: false,
+            is_read: false,
             repeated: false,
         }
     }
 
-    fn add_read(&mut self, times: &Times<'_>, read: Place) {
-        self.read = true;
+    fn add_read(&mut self, times: &OperationTimes<'_>, read: RegisterOpRef) {
+        self.is_read = true;
         if times.returned_ns(read) < self.first_ns {
             (self.first, self.first_ns) = (read, times.returned_ns(read));
         }
@@ -88,8 +88,8 @@ impl Cluster {
     }
 
     /// Returns whether the write certainly took effect, because it or one of its reads returned.
-    fn happened(&self) -> bool {
-        self.first_ns != Times::NEVER
+    fn took_effect(&self) -> bool {
+        self.first_ns != OperationTimes::NEVER
     }
 }
 
@@ -97,19 +97,19 @@ impl Cluster {
 pub(super) struct Zones {
     /// The clusters that took effect, by earliest return. A chain is one cluster, identified by its
     /// first write.
-    pub(super) clusters: Vec<Cluster>,
-    pub(super) chains: Chains,
+    pub(super) clusters: Vec<ValueCluster>,
+    pub(super) chains: CasChains,
     /// Maps each indeterminate compare-and-set that took effect to an operation proving it. Never
     /// iterated.
-    shown: FxHashMap<Place, Place>,
+    evidence: FxHashMap<RegisterOpRef, RegisterOpRef>,
     /// Failed compare-and-sets that report no value and are not already refuted.
-    pub(super) failed: Vec<Place>,
+    pub(super) failed: Vec<RegisterOpRef>,
     /// Unread indeterminate writes, which need not have taken effect.
-    pub(super) unread: Vec<Place>,
+    pub(super) unread: Vec<RegisterOpRef>,
     /// Whether reads were set aside, so that finding no conflict proves nothing.
     pub(super) undecided: bool,
     /// The smallest conflict found while building the clusters, before ordering them.
-    best: Best,
+    best: BestCertificate,
 }
 
 /// Maximum characters of a function name quoted in an unknown verdict's reason.
@@ -124,53 +124,61 @@ impl Zones {
     ///
     /// # Errors
     /// Returns the reason if an operation is not a register operation.
-    pub(super) fn of(facts: &Facts<'_>, places: &[u32], threads: usize) -> Result<Zones, String> {
+    pub(super) fn new(
+        facts: &RegisterHistory<'_>,
+        indices: &[u32],
+        threads: usize,
+    ) -> Result<Zones, String> {
         let times = *facts.times();
-        let mut by_value = ByValue::of(facts, places)?;
-        let mut best = Best::default();
-        for &read in places {
-            if let Meaning::Saw(value) = facts.meaning(read) {
-                by_value.add_read(&times, Place::of(read), value, &mut best);
+        let mut by_value = ClusterBuilder::from_writes(facts, indices)?;
+        let mut best = BestCertificate::default();
+        for &read in indices {
+            if let RegisterEffect::Observed(value) = facts.effect(read) {
+                by_value.add_read(&times, RegisterOpRef::new(read), value, &mut best);
             }
         }
         let mut undecided = by_value.is_undecided();
-        let mut chains = Chains::default();
+        let mut chains = CasChains::default();
         if by_value.has_cas() && !undecided {
-            match by_value.link(&times, &mut best) {
+            match by_value.link_chains(&times, &mut best) {
                 Ok(linked) => chains = linked,
-                Err(Repeated) => undecided = true,
+                Err(RepeatedValue) => undecided = true,
             }
         }
         if by_value.has_cas() && undecided {
-            return Ok(Zones::nothing());
+            return Ok(Zones::all_set_aside());
         }
-        let mut failed = by_value.failed_certainly(&times, threads, &mut best);
+        let mut failed = by_value.refute_failed_cas(&times, threads, &mut best);
         failed.sort_unstable();
-        let shown = by_value.shown();
+        let evidence = by_value.indeterminate_cas_evidence();
         let (mut clusters, unread) = by_value.into_clusters();
         // Break ties by operation index, so that the output is deterministic.
         nearly_sorted::sort_by_key(&mut clusters, |cluster| {
             (cluster.first_ns, cluster.last_ns, cluster.write)
         });
-        Ok(Zones { clusters, chains, shown, failed, unread, undecided, best })
+        Ok(Zones { clusters, chains, evidence, failed, unread, undecided, best })
     }
 
     /// Returns empty zones that leave the whole key to the frontier search.
-    fn nothing() -> Zones {
+    fn all_set_aside() -> Zones {
         Zones {
             clusters: Vec::new(),
-            chains: Chains::default(),
-            shown: FxHashMap::default(),
+            chains: CasChains::default(),
+            evidence: FxHashMap::default(),
             failed: Vec::new(),
             unread: Vec::new(),
             undecided: true,
-            best: Best::default(),
+            best: BestCertificate::default(),
         }
     }
 
     /// Returns the certificate with the fewest operations, and the earliest among those, or `None`
     /// without a conflict. `indices` must be those that built the zones.
-    pub(super) fn contradiction(&self, facts: &Facts<'_>, places: &[u32]) -> Option<Certificate> {
+    pub(super) fn find_conflict(
+        &self,
+        facts: &RegisterHistory<'_>,
+        indices: &[u32],
+    ) -> Option<Certificate> {
         let times = *facts.times();
         let mut best = self.best.clone();
         let mut clusters = self.clusters.iter();
@@ -189,12 +197,12 @@ impl Zones {
                 kept = cluster;
             }
         }
-        let certificate = earliest(facts, places, best.certificate()?);
+        let certificate = earliest_occurrence(facts, indices, best.into_certificate()?);
         let Certificate::Overlap { mut one, mut other } = certificate else {
             return Some(certificate);
         };
         for side in [&mut one, &mut other] {
-            side.shown_by = *self.shown.get(&side.began_last).unwrap_or(&side.began_last);
+            side.shown_by = *self.evidence.get(&side.began_last).unwrap_or(&side.began_last);
         }
         Some(Certificate::Overlap { one, other })
     }
@@ -202,30 +210,34 @@ impl Zones {
 
 /// Moves an overlap certificate to its first occurrence. A cluster's last read shows that its value
 /// was held too long, but so does any read of it that began after the other value was observed.
-fn earliest(facts: &Facts<'_>, places: &[u32], certificate: Certificate) -> Certificate {
+fn earliest_occurrence(
+    facts: &RegisterHistory<'_>,
+    indices: &[u32],
+    certificate: Certificate,
+) -> Certificate {
     let times = facts.times();
     let Certificate::Overlap { one, other } = certificate else {
         return certificate;
     };
-    let began_last = |side: Side, opposite: Side| {
+    let began_last = |side: OverlapSide, opposite: OverlapSide| {
         // Keep a read that is also `returned_first`, because replacing it would add an operation.
         if side.began_last == side.write || side.began_last == side.returned_first {
             return side.began_last;
         }
-        let seen = facts.meaning_at(side.began_last);
+        let seen = facts.effect_at(side.began_last);
         // Only a read can be replaced by another read, not a compare-and-set.
-        if !matches!(seen, Meaning::Saw(_)) {
+        if !matches!(seen, RegisterEffect::Observed(_)) {
             return side.began_last;
         }
-        let shows_it = |read: &Place| {
-            facts.meaning_at(*read) == seen
+        let is_stale_read = |read: &RegisterOpRef| {
+            facts.effect_at(*read) == seen
                 && times.invoked_ns(*read) > times.returned_ns(opposite.returned_first)
         };
-        let reads = places.iter().map(|&place| Place::of(place)).filter(shows_it);
+        let reads = indices.iter().map(|&index| RegisterOpRef::new(index)).filter(is_stale_read);
         reads.min_by_key(|&read| (times.returned_ns(read), read)).unwrap_or(side.began_last)
     };
     Certificate::Overlap {
-        one: Side { began_last: began_last(one, other), ..one },
-        other: Side { began_last: began_last(other, one), ..other },
+        one: OverlapSide { began_last: began_last(one, other), ..one },
+        other: OverlapSide { began_last: began_last(other, one), ..other },
     }
 }

@@ -2,11 +2,13 @@
 
 use std::num::NonZeroU8;
 
-use super::semaphores::{self, names_with_permits};
-use super::{CasRegister, Counter, Kv, Model, Mutex, Queue, Register, Set};
+use super::semaphores::{self, semaphore_aliases};
+use super::{
+    CasRegisterModel, CounterModel, KvModel, Model, MutexModel, QueueModel, RegisterModel, SetModel,
+};
 use crate::history::History;
 use crate::history::mark::MODEL;
-use crate::history::operation::Function;
+use crate::history::operation::OpFunction;
 
 /// A built-in model. The variants from [`UnorderedQueue`](ModelChoice::UnorderedQueue) on, except
 /// `PlainCounter`, need no linearizability search; [`invariants`](crate::invariants) checks them.
@@ -105,13 +107,13 @@ impl ModelChoice {
     /// Returns the name that `--model` accepts.
     pub fn name(self) -> &'static str {
         match self {
-            ModelChoice::Register => Register.name(),
-            ModelChoice::CasRegister => CasRegister.name(),
-            ModelChoice::Kv => Kv.name(),
-            ModelChoice::Counter => Counter.name(),
-            ModelChoice::Set => Set.name(),
-            ModelChoice::Queue => Queue.name(),
-            ModelChoice::Mutex => Mutex.name(),
+            ModelChoice::Register => RegisterModel.name(),
+            ModelChoice::CasRegister => CasRegisterModel.name(),
+            ModelChoice::Kv => KvModel.name(),
+            ModelChoice::Counter => CounterModel.name(),
+            ModelChoice::Set => SetModel.name(),
+            ModelChoice::Queue => QueueModel.name(),
+            ModelChoice::Mutex => MutexModel.name(),
             ModelChoice::UnorderedQueue => "unordered-queue",
             ModelChoice::TotalQueue => "total-queue",
             ModelChoice::UniqueIds => "unique-ids",
@@ -126,7 +128,7 @@ impl ModelChoice {
             ModelChoice::ReentrantLock => "reentrant-lock",
             ModelChoice::FencedLock => "fenced-lock",
             ModelChoice::ReentrantFencedLock => "reentrant-fenced-lock",
-            ModelChoice::Semaphore(permits) => semaphores::name(permits),
+            ModelChoice::Semaphore(permits) => semaphores::semaphore_name(permits),
             ModelChoice::PlainCounter => "plain-counter",
             ModelChoice::TolerantCounter => "tolerant-counter",
             ModelChoice::SetFull => "set-full",
@@ -154,7 +156,7 @@ impl ModelChoice {
             ModelChoice::ReentrantLock => &["reentrant-mutex"],
             ModelChoice::FencedLock => &["fenced-mutex"],
             ModelChoice::ReentrantFencedLock => &["reentrant-fenced-mutex"],
-            ModelChoice::Semaphore(None) => names_with_permits(),
+            ModelChoice::Semaphore(None) => semaphore_aliases(),
             ModelChoice::TolerantCounter => &["pn-counter", "g-counter"],
             ModelChoice::SetFull => &["g-set", "broadcast"],
             _ => &[],
@@ -243,10 +245,11 @@ impl ModelChoice {
     }
 
     /// Looks up a model by name or alias.
-    pub fn named(name: &str) -> Option<ModelChoice> {
+    pub fn from_name(name: &str) -> Option<ModelChoice> {
         let is_named =
             |choice: &ModelChoice| choice.name() == name || choice.aliases().contains(&name);
-        semaphores::named(name).or_else(|| ModelChoice::ALL.into_iter().find(is_named))
+        semaphores::parse_semaphore_name(name)
+            .or_else(|| ModelChoice::ALL.into_iter().find(is_named))
     }
 
     /// Returns whether the model treats each key as an independent register.
@@ -255,12 +258,12 @@ impl ModelChoice {
     }
 
     /// Returns the model that the history's header declares, directly or through its workload name.
-    pub fn declared(history: &History) -> Option<ModelChoice> {
+    pub fn from_header(history: &History) -> Option<ModelChoice> {
         let header = history.header.as_ref()?;
-        let said = header.extra.get(MODEL).and_then(serde_json::Value::as_str);
-        let named = ModelChoice::named(said.unwrap_or(&header.workload))?;
+        let model_field = header.extra.get(MODEL).and_then(serde_json::Value::as_str);
+        let named = ModelChoice::from_name(model_field.unwrap_or(&header.workload))?;
         // Squall's register workload may also use compare-and-set.
-        let has_cas = || history.operations.iter().any(|operation| operation.f == Function::Cas);
+        let has_cas = || history.operations.iter().any(|operation| operation.f == OpFunction::Cas);
         Some(match named {
             ModelChoice::Register if has_cas() => ModelChoice::CasRegister,
             other => other,
@@ -273,18 +276,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_model_has_names_that_find_it_alone() {
+    fn every_name_and_alias_resolves_to_its_model() {
         for choice in ModelChoice::ALL {
             for name in choice.aliases().iter().chain(&[choice.name()]) {
-                let named = ModelChoice::named(name);
+                let named = ModelChoice::from_name(name);
                 let is_semaphore = matches!(named, Some(ModelChoice::Semaphore(Some(_))));
                 assert!(named == Some(choice) || is_semaphore, "{name}");
             }
         }
-        let two = ModelChoice::named("semaphore-2").unwrap();
+        let two = ModelChoice::from_name("semaphore-2").unwrap();
         assert_eq!(two.name(), "semaphore-2");
-        assert_eq!(ModelChoice::named("semaphore-0"), None);
-        assert_eq!(ModelChoice::named("list-append"), Some(ModelChoice::Kv));
-        assert_eq!(ModelChoice::named("stack"), None);
+        assert_eq!(ModelChoice::from_name("semaphore-0"), None);
+        assert_eq!(ModelChoice::from_name("list-append"), Some(ModelChoice::Kv));
+        assert_eq!(ModelChoice::from_name("stack"), None);
     }
 }

@@ -1,11 +1,11 @@
 //! Defines the sequential specification of a counter.
 
-use super::{Call, Foreign, Model, Value};
+use super::{Model, ModelCall, ModelValue, UnsupportedOperation};
 
 /// A counter that starts at 0. `add` adds a signed integer, and `read` returns the sum. `inc` and
 /// `dec` (or `increment` and `decrement`) add or subtract their argument, which defaults to 1.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Counter;
+pub struct CounterModel;
 
 /// An operation on a [`CounterModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -16,7 +16,7 @@ pub enum CounterOp {
     Read(i128),
 }
 
-impl Model for Counter {
+impl Model for CounterModel {
     type Op = CounterOp;
     /// Wide enough that the sum of a history's additions cannot overflow.
     type State = i128;
@@ -25,20 +25,24 @@ impl Model for Counter {
         "counter"
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<CounterOp>, Foreign> {
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<CounterOp>, UnsupportedOperation> {
         let step = || match call.argument {
-            Value::Null => Ok(1),
-            ref amount => amount.integer().ok_or(Foreign),
+            ModelValue::Null => Ok(1),
+            ref amount => amount.integer().ok_or(UnsupportedOperation),
         };
         match call.f {
             "inc" | "increment" => Ok(Some(CounterOp::Add(step()?))),
-            "dec" | "decrement" => Ok(Some(CounterOp::Add(step()?.checked_neg().ok_or(Foreign)?))),
-            "add" => Ok(Some(CounterOp::Add(call.argument.integer().ok_or(Foreign)?))),
+            "dec" | "decrement" => {
+                Ok(Some(CounterOp::Add(step()?.checked_neg().ok_or(UnsupportedOperation)?)))
+            }
+            "add" => Ok(Some(CounterOp::Add(call.argument.integer().ok_or(UnsupportedOperation)?))),
             "read" => match &call.seen {
                 None => Ok(None),
-                Some(seen) => Ok(Some(CounterOp::Read(seen.integer().ok_or(Foreign)?.into()))),
+                Some(seen) => {
+                    Ok(Some(CounterOp::Read(seen.integer().ok_or(UnsupportedOperation)?.into())))
+                }
             },
-            _ => Err(Foreign),
+            _ => Err(UnsupportedOperation),
         }
     }
 

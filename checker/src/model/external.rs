@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::history::History;
-use crate::history::operation::{Operation, Outcome, UNSAID};
+use crate::history::operation::{Operation, Outcome, UNSPECIFIED_ERROR};
 
 /// A sequential specification whose states and operations are JSON text. It may be
 /// nondeterministic, and is queried in batches because each call may be expensive.
@@ -29,7 +29,10 @@ pub trait ExternalModel {
 
 /// Returns Squall's interpretation of an operation as pairs of name and JSON text. The names start
 /// with an underscore, so that they do not collide with the file's own fields.
-pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static str, String); 9] {
+pub(crate) fn standard_fields(
+    history: &History,
+    operation: &Operation,
+) -> [(&'static str, String); 9] {
     let text = |text: Option<&str>| serde_json::Value::from(text).to_string();
     let or_null = |json: Option<String>| json.unwrap_or_else(|| "null".to_owned());
     let time = |time_ns| history.moments.recorded_ns(time_ns).to_string();
@@ -49,10 +52,10 @@ pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static st
     [
         ("_f", text(Some(history.function(operation)))),
         ("_key", text(history.key(operation))),
-        ("_input", history.shown_value(operation.argument).into_owned()),
-        ("_output", or_null(output.map(|value| history.shown_value(value)).map(Cow::into_owned))),
+        ("_input", history.display_value(operation.argument).into_owned()),
+        ("_output", or_null(output.map(|value| history.display_value(value)).map(Cow::into_owned))),
         ("_outcome", text(Some(outcome))),
-        ("_error", text(history.error_kind(operation).filter(|kind| *kind != UNSAID))),
+        ("_error", text(history.error_kind(operation).filter(|kind| *kind != UNSPECIFIED_ERROR))),
         ("_process", process),
         ("_start", time(operation.invoked_ns)),
         ("_end", or_null(operation.returned_ns().filter(|_| is_known).map(time))),
@@ -60,17 +63,17 @@ pub(crate) fn members(history: &History, operation: &Operation) -> [(&'static st
 }
 
 /// The fields of a JSON object, as pairs of name and JSON text.
-pub(crate) type Fields<'a> = Vec<(&'a str, Cow<'a, str>)>;
+pub(crate) type JsonFields<'a> = Vec<(&'a str, Cow<'a, str>)>;
 
 /// Returns the extra fields of an operation with their final values and, separately, the
 /// invocation's values that the completion overwrote.
 pub(crate) fn file_fields<'a>(
     history: &'a History,
     operation: &Operation,
-) -> (Fields<'a>, Fields<'a>) {
-    let (mut fields, mut replaced) = (Fields::new(), Fields::new());
+) -> (JsonFields<'a>, JsonFields<'a>) {
+    let (mut fields, mut replaced) = (JsonFields::new(), JsonFields::new());
     for (name, json) in history.extra_fields(operation) {
-        let json = history.shown_text(json);
+        let json = history.display_json(json);
         match fields.iter_mut().find(|field| field.0 == name) {
             Some(field) if field.1 != json => replaced.push(std::mem::replace(field, (name, json))),
             Some(_) => {}
@@ -83,8 +86,10 @@ pub(crate) fn file_fields<'a>(
 /// Serialises an operation for an [`ExternalModel`], as one JSON object on one line.
 pub(crate) fn operation_json(history: &History, operation: &Operation) -> String {
     let (mut fields, replaced) = file_fields(history, operation);
-    let mut own: Fields<'_> =
-        members(history, operation).into_iter().map(|(name, json)| (name, json.into())).collect();
+    let mut own: JsonFields<'_> = standard_fields(history, operation)
+        .into_iter()
+        .map(|(name, json)| (name, json.into()))
+        .collect();
     // Importers of formats with fixed field names drop the fields that have a standard equivalent,
     // so add them back.
     let f = history.function(operation);
@@ -93,18 +98,23 @@ pub(crate) fn operation_json(history: &History, operation: &Operation) -> String
         native.retain(|field| fields.iter().all(|other| other.0 != field.0));
         fields.extend(native);
     }
-    own.push(("_invocation", object(&with_objects(replaced)).into()));
-    let mut fields = with_objects(fields);
+    own.push(("_invocation", object_json(&with_nested_objects(replaced)).into()));
+    let mut fields = with_nested_objects(fields);
     fields.retain(|field| own.iter().all(|member| member.0 != field.0));
     fields.extend(own);
     // A value may span lines in the file. In JSON, a raw line break is always just white space.
-    object(&fields).replace(['\n', '\r'], " ")
+    object_json(&fields).replace(['\n', '\r'], " ")
 }
 
 /// Returns the fields that the operation would have in a Jepsen or Squall history.
-fn native_fields<'a>(history: &History, operation: &Operation, members: &Fields<'a>) -> Fields<'a> {
+fn native_fields<'a>(
+    history: &History,
+    operation: &Operation,
+    standard: &JsonFields<'a>,
+) -> JsonFields<'a> {
     let value = if operation.outcome == Outcome::Ok { "_output" } else { "_input" };
-    let member = |(name, member)| Some((name, members.iter().find(|it| it.0 == member)?.1.clone()));
+    let member =
+        |(name, member)| Some((name, standard.iter().find(|it| it.0 == member)?.1.clone()));
     let kind = match operation.outcome {
         Outcome::Ok => r#""ok""#,
         Outcome::Fail => r#""fail""#,
@@ -121,15 +131,17 @@ fn native_fields<'a>(history: &History, operation: &Operation, members: &Fields<
 
 /// Rebuilds the nested objects that importers flatten into names like `input.key`. The dotted names
 /// are kept too, since the file may really have had them.
-fn with_objects(mut fields: Fields<'_>) -> Fields<'_> {
-    let mut objects: BTreeMap<&str, Fields<'_>> = BTreeMap::new();
+fn with_nested_objects(mut fields: JsonFields<'_>) -> JsonFields<'_> {
+    let mut objects: BTreeMap<&str, JsonFields<'_>> = BTreeMap::new();
     for (name, json) in &fields {
         if let Some((outer, inner)) = name.split_once('.') {
             objects.entry(outer).or_default().push((inner, json.clone()));
         }
     }
     objects.retain(|outer, _| fields.iter().all(|field| field.0 != *outer));
-    fields.extend(objects.into_iter().map(|(outer, inner)| (outer, nested(inner, 1).into())));
+    fields.extend(
+        objects.into_iter().map(|(outer, inner)| (outer, nested_object_json(inner, 1).into())),
+    );
     fields
 }
 
@@ -137,19 +149,23 @@ fn with_objects(mut fields: Fields<'_>) -> Fields<'_> {
 const NESTING_MAX: usize = 16;
 
 /// Serialises fields with dotted names as a nested JSON object.
-fn nested(fields: Fields<'_>, depth: usize) -> String {
-    let (mut plain, mut objects) = (Fields::new(), BTreeMap::<&str, Fields<'_>>::new());
+fn nested_object_json(fields: JsonFields<'_>, depth: usize) -> String {
+    let (mut plain, mut objects) = (JsonFields::new(), BTreeMap::<&str, JsonFields<'_>>::new());
     for (name, json) in fields {
         match name.split_once('.').filter(|_| depth < NESTING_MAX) {
             Some((outer, inner)) => objects.entry(outer).or_default().push((inner, json)),
             None => plain.push((name, json)),
         }
     }
-    plain.extend(objects.into_iter().map(|(name, inner)| (name, nested(inner, depth + 1).into())));
-    object(&plain)
+    plain.extend(
+        objects
+            .into_iter()
+            .map(|(name, inner)| (name, nested_object_json(inner, depth + 1).into())),
+    );
+    object_json(&plain)
 }
 
-fn object(fields: &Fields<'_>) -> String {
+fn object_json(fields: &JsonFields<'_>) -> String {
     let mut text = String::from("{");
     for (name, json) in fields {
         let comma = if text.len() > 1 { "," } else { "" };

@@ -3,75 +3,76 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Call, Foreign, Model, Touches, Value};
+use super::{Model, ModelCall, ModelValue, OperationScope, UnsupportedOperation};
 
 /// A map of lists, initially empty. Each transaction applies its reads and appends atomically, so
 /// linearizability of this model is strict serializability.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Lists;
+pub(crate) struct ListAppendModel;
 
 /// The micro-operations of a list-append transaction with their keys, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct ListsOp(Vec<(String, ListOp)>);
+pub(crate) struct ListAppendTxn(Vec<(String, ListMicroOp)>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum ListOp {
-    Append(Value),
+enum ListMicroOp {
+    Append(ModelValue),
     /// A read that returned these elements.
-    Read(Vec<Value>),
+    Read(Vec<ModelValue>),
 }
 
-type List = Arc<Vec<Value>>;
+type SharedValueList = Arc<Vec<ModelValue>>;
 
 /// Returns whether `call` is a transaction that appends to a list.
-pub(crate) fn appends(call: &Call<'_>) -> bool {
+pub(crate) fn is_list_append_txn(call: &ModelCall<'_>) -> bool {
     call.f == "txn"
-        && parts(&call.argument).is_ok_and(|parts| parts.iter().any(|part| part.0 == Kind::Append))
+        && parse_micro_ops(&call.argument)
+            .is_ok_and(|parts| parts.iter().any(|part| part.0 == ListMicroOpKind::Append))
 }
 
-impl Model for Lists {
-    type Op = ListsOp;
-    type State = BTreeMap<String, List>;
+impl Model for ListAppendModel {
+    type Op = ListAppendTxn;
+    type State = BTreeMap<String, SharedValueList>;
 
     fn name(&self) -> &'static str {
         "list-append"
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<ListsOp>, Foreign> {
-        let asked = parts_of(call, &call.argument)?;
-        let seen = call.seen.as_ref().map(|seen| parts_of(call, seen)).transpose()?;
-        if seen.as_ref().is_some_and(|seen| seen.len() != asked.len()) {
-            return Err(Foreign);
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<ListAppendTxn>, UnsupportedOperation> {
+        let requested = parse_call_micro_ops(call, &call.argument)?;
+        let seen = call.seen.as_ref().map(|seen| parse_call_micro_ops(call, seen)).transpose()?;
+        if seen.as_ref().is_some_and(|seen| seen.len() != requested.len()) {
+            return Err(UnsupportedOperation);
         }
         let mut ops = Vec::new();
-        for (place, (kind, key, value)) in asked.into_iter().enumerate() {
+        for (index, (kind, key, value)) in requested.into_iter().enumerate() {
             match (kind, &seen) {
-                (Kind::Append, _) => ops.push((key, ListOp::Append(value))),
+                (ListMicroOpKind::Append, _) => ops.push((key, ListMicroOp::Append(value))),
                 // The result of the read is unknown.
-                (Kind::Read, None) => {}
-                (Kind::Read, Some(seen)) => {
-                    let (kind, of, value) = &seen[place];
-                    if (*kind, of) != (Kind::Read, &key) {
-                        return Err(Foreign);
+                (ListMicroOpKind::Read, None) => {}
+                (ListMicroOpKind::Read, Some(seen)) => {
+                    let (kind, read_key, value) = &seen[index];
+                    if (*kind, read_key) != (ListMicroOpKind::Read, &key) {
+                        return Err(UnsupportedOperation);
                     }
                     // A list that was never created is empty.
-                    let items = if *value == Value::Null {
+                    let items = if *value == ModelValue::Null {
                         Vec::new()
                     } else {
-                        value.items().ok_or(Foreign)?
+                        value.items().ok_or(UnsupportedOperation)?
                     };
-                    ops.push((key, ListOp::Read(items)));
+                    ops.push((key, ListMicroOp::Read(items)));
                 }
             }
         }
-        Ok((!ops.is_empty()).then_some(ListsOp(ops)))
+        Ok((!ops.is_empty()).then_some(ListAppendTxn(ops)))
     }
 
-    fn touches(&self, call: &Call<'_>) -> Touches {
-        match (parts_of(call, &call.argument), call.key) {
-            (Ok(parts), _) => Touches::Keys(parts.into_iter().map(|part| part.1).collect()),
-            (Err(Foreign), Some(key)) => Touches::Keys(vec![key.to_owned()]),
-            (Err(Foreign), None) => Touches::Any,
+    fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
+        match (parse_call_micro_ops(call, &call.argument), call.key) {
+            (Ok(parts), _) => OperationScope::Keys(parts.into_iter().map(|part| part.1).collect()),
+            (Err(UnsupportedOperation), Some(key)) => OperationScope::Keys(vec![key.to_owned()]),
+            (Err(UnsupportedOperation), None) => OperationScope::Any,
         }
     }
 
@@ -79,14 +80,14 @@ impl Model for Lists {
         BTreeMap::new()
     }
 
-    fn step(&self, state: &Self::State, op: &ListsOp) -> Option<Self::State> {
+    fn step(&self, state: &Self::State, op: &ListAppendTxn) -> Option<Self::State> {
         let mut after = state.clone();
         for (key, op) in &op.0 {
             match op {
-                ListOp::Append(value) => {
+                ListMicroOp::Append(value) => {
                     Arc::make_mut(after.entry(key.clone()).or_default()).push(value.clone())
                 }
-                ListOp::Read(seen) => {
+                ListMicroOp::Read(seen) => {
                     if after.get(key).map_or(&[][..], |held| held) != &seen[..] {
                         return None;
                     }
@@ -96,45 +97,56 @@ impl Model for Lists {
         Some(after)
     }
 
-    fn observes(&self, op: &ListsOp) -> bool {
-        op.0.iter().all(|(_, op)| matches!(op, ListOp::Read(_)))
+    fn observes(&self, op: &ListAppendTxn) -> bool {
+        op.0.iter().all(|(_, op)| matches!(op, ListMicroOp::Read(_)))
     }
 
     fn state_bytes(&self, state: &Self::State) -> usize {
         // Unchanged lists are shared with the previous state, so they cost only a pointer.
         let longest = state.values().map(|list| list.capacity()).max().unwrap_or_default();
-        let keys: usize =
-            state.keys().map(|key| key.capacity() + size_of::<(String, List)>() * 3 / 2).sum();
-        size_of_val(state) + keys + longest * size_of::<Value>()
+        let keys: usize = state
+            .keys()
+            .map(|key| key.capacity() + size_of::<(String, SharedValueList)>() * 3 / 2)
+            .sum();
+        size_of_val(state) + keys + longest * size_of::<ModelValue>()
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ListMicroOpKind {
     Read,
     Append,
 }
 
 /// Parses `value` as the micro-operations of `call`. A single-key operation has exactly one.
-fn parts_of(call: &Call<'_>, value: &Value) -> Result<Vec<(Kind, String, Value)>, Foreign> {
+fn parse_call_micro_ops(
+    call: &ModelCall<'_>,
+    value: &ModelValue,
+) -> Result<Vec<(ListMicroOpKind, String, ModelValue)>, UnsupportedOperation> {
     match (call.f, call.key) {
-        ("txn", _) => parts(value),
-        ("read", Some(key)) => Ok(vec![(Kind::Read, key.to_owned(), value.clone())]),
-        ("append", Some(key)) => Ok(vec![(Kind::Append, key.to_owned(), value.clone())]),
-        _ => Err(Foreign),
+        ("txn", _) => parse_micro_ops(value),
+        ("read", Some(key)) => Ok(vec![(ListMicroOpKind::Read, key.to_owned(), value.clone())]),
+        ("append", Some(key)) => Ok(vec![(ListMicroOpKind::Append, key.to_owned(), value.clone())]),
+        _ => Err(UnsupportedOperation),
     }
 }
 
-fn parts(list: &Value) -> Result<Vec<(Kind, String, Value)>, Foreign> {
-    let part = |item: &Value| {
-        let [f, key, value] = <[Value; 3]>::try_from(item.items()?).ok()?;
+fn parse_micro_ops(
+    list: &ModelValue,
+) -> Result<Vec<(ListMicroOpKind, String, ModelValue)>, UnsupportedOperation> {
+    let part = |item: &ModelValue| {
+        let [f, key, value] = <[ModelValue; 3]>::try_from(item.items()?).ok()?;
         let f = f.name();
         let kind = match f.strip_prefix(':').unwrap_or(&f) {
-            "r" | "read" => Kind::Read,
-            "append" => Kind::Append,
+            "r" | "read" => ListMicroOpKind::Read,
+            "append" => ListMicroOpKind::Append,
             _ => return None,
         };
         Some((kind, key.name(), value))
     };
-    list.items().ok_or(Foreign)?.iter().map(|item| part(item).ok_or(Foreign)).collect()
+    list.items()
+        .ok_or(UnsupportedOperation)?
+        .iter()
+        .map(|item| part(item).ok_or(UnsupportedOperation))
+        .collect()
 }

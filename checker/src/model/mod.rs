@@ -71,63 +71,65 @@ mod mutex;
 mod object_store;
 mod queue;
 mod register;
-mod returning;
+mod returning_counter;
 mod semaphores;
 mod set;
 mod value;
 
 pub use self::choice::ModelChoice;
-pub use self::counter::{Counter, CounterOp};
+pub use self::counter::{CounterModel, CounterOp};
 pub use self::external::ExternalModel;
-pub(crate) use self::external::{file_fields, members, operation_json};
+pub(crate) use self::external::{file_fields, operation_json, standard_fields};
 pub(crate) use self::kv::KvInPlace;
-pub use self::kv::{Kv, KvOp, Micro};
-pub(crate) use self::lists::{Lists, appends};
-pub use self::mutex::{Mutex, MutexOp};
-pub(crate) use self::object_store::ObjectStore;
-pub use self::queue::{Queue, QueueOp};
-pub use self::register::{CasRegister, Register, RegisterOp};
-pub(crate) use self::returning::{Echoes, ReturningCounter, returns_a_number};
-pub use self::set::{Set, SetOp};
-pub use self::value::Value;
+pub use self::kv::{KvMicroOp, KvModel, KvOp};
+pub(crate) use self::lists::{ListAppendModel, is_list_append_txn};
+pub use self::mutex::{MutexModel, MutexOp};
+pub(crate) use self::object_store::ObjectStoreModel;
+pub use self::queue::{QueueModel, QueueOp};
+pub use self::register::{CasRegisterModel, RegisterModel, RegisterOp};
+pub(crate) use self::returning_counter::{EchoFilter, ReturningCounter, has_non_echo_result};
+pub use self::set::{SetModel, SetOp};
+pub use self::value::ModelValue;
 
 /// Error for an operation whose function or value shape the model does not support. The verdict on
 /// its object is `unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Foreign;
+pub struct UnsupportedOperation;
 
 /// One operation of a history with its values decoded, as passed to a model.
 #[derive(Debug, Clone)]
-pub struct Call<'a> {
+pub struct ModelCall<'a> {
     /// The function name, such as `read` or `enqueue`.
     pub f: &'a str,
     /// The key of the object acted on, if any.
     pub key: Option<&'a str>,
     /// The argument given at invocation.
-    pub argument: Value,
+    pub argument: ModelValue,
     /// Whether the operation succeeded, failed or is indeterminate.
     pub outcome: Outcome,
     /// The completion's result. `None` if the operation is indeterminate, or failed without
     /// reporting a value.
-    pub seen: Option<Value>,
+    pub seen: Option<ModelValue>,
     /// The error kind, such as `mismatch`.
     pub error: Option<&'a str>,
 }
 
-impl<'a> Call<'a> {
+impl<'a> ModelCall<'a> {
     /// Decodes `operation`, looking up its names and values in `history`.
-    pub fn of(history: &'a History, operation: &Operation) -> Call<'a> {
+    pub fn from_operation(history: &'a History, operation: &Operation) -> ModelCall<'a> {
         let seen = match operation.outcome {
-            Outcome::Ok => {
-                Some(operation.observed().map_or(Value::Null, |seen| Value::of(history, seen)))
-            }
-            Outcome::Fail => operation.observed().map(|seen| Value::of(history, seen)),
+            Outcome::Ok => Some(
+                operation
+                    .observed()
+                    .map_or(ModelValue::Null, |seen| ModelValue::from_id(history, seen)),
+            ),
+            Outcome::Fail => operation.observed().map(|seen| ModelValue::from_id(history, seen)),
             Outcome::Unknown => None,
         };
-        Call {
+        ModelCall {
             f: history.function(operation),
             key: history.key(operation),
-            argument: Value::of(history, operation.argument),
+            argument: ModelValue::from_id(history, operation.argument),
             outcome: operation.outcome,
             seen,
             error: history.error_kind(operation),
@@ -139,11 +141,11 @@ impl<'a> Call<'a> {
 /// linearizability is local (Herlihy and Wing 1990, theorem 1; Horn and Kroening 2015 for parts of
 /// an object).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Touches {
+pub enum OperationScope {
     /// The object that the operation's key names.
     Key,
     /// One independent part of that object, such as an element of a set.
-    Member(Value),
+    Member(ModelValue),
     /// All the objects with these keys, atomically.
     Keys(Vec<String>),
     /// Possibly any object.
@@ -166,7 +168,7 @@ pub trait Model {
     ///
     /// # Errors
     /// [`UnsupportedOperation`] if the model has no such operation.
-    fn read(&self, call: &Call<'_>) -> Result<Option<Self::Op>, Foreign>;
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<Self::Op>, UnsupportedOperation>;
 
     /// Returns the object's state before any operation.
     fn initial(&self) -> Self::State;
@@ -188,15 +190,15 @@ pub trait Model {
 
     /// Returns the observation that a definite failure implies, by default `None`. For example, a
     /// compare-and-set that fails with a mismatch acts as a read.
-    fn failed(&self, call: &Call<'_>) -> Option<Self::Op> {
+    fn failed(&self, call: &ModelCall<'_>) -> Option<Self::Op> {
         let _ = call;
         None
     }
 
     /// Returns the objects that `call` acts on, by default the one its key names.
-    fn touches(&self, call: &Call<'_>) -> Touches {
+    fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
         let _ = call;
-        Touches::Key
+        OperationScope::Key
     }
 
     /// Returns whether `op` never changes the state. Removing such an operation keeps a history
@@ -208,13 +210,13 @@ pub trait Model {
 
     /// Returns the values that `op` involves. Implement this only if dropping all operations on a
     /// value keeps a history linearizable.
-    fn values(&self, op: &Self::Op) -> Vec<Value> {
+    fn values(&self, op: &Self::Op) -> Vec<ModelValue> {
         let _ = op;
         Vec::new()
     }
 
     /// Restricts `op` to the values for which `kept` is true, or returns `None` if nothing remains.
-    fn project(&self, op: &Self::Op, kept: &dyn Fn(&Value) -> bool) -> Option<Self::Op> {
+    fn project(&self, op: &Self::Op, kept: &dyn Fn(&ModelValue) -> bool) -> Option<Self::Op> {
         let _ = kept;
         Some(op.clone())
     }
@@ -224,3 +226,12 @@ pub trait Model {
         size_of_val(state)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CasRegisterModel as CasRegister, CounterModel as Counter, KvMicroOp as Micro, KvModel as Kv,
+    ModelCall as Call, ModelValue as Value, MutexModel as Mutex, OperationScope as Touches,
+    QueueModel as Queue, RegisterModel as Register, SetModel as Set,
+    UnsupportedOperation as Foreign,
+};

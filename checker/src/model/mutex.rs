@@ -1,11 +1,11 @@
 //! Defines the sequential specification of a mutex.
 
-use super::{Call, Foreign, Model};
+use super::{Model, ModelCall, UnsupportedOperation};
 
 /// A lock that starts free. `acquire` needs it free and `release` needs it held, by any client,
 /// like Knossos' `mutex`.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Mutex;
+pub struct MutexModel;
 
 /// An operation on a [`MutexModel`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -16,7 +16,7 @@ pub enum MutexOp {
     Release,
 }
 
-impl Model for Mutex {
+impl Model for MutexModel {
     type Op = MutexOp;
     /// Whether the lock is held.
     type State = bool;
@@ -25,11 +25,11 @@ impl Model for Mutex {
         "mutex"
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<MutexOp>, Foreign> {
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<MutexOp>, UnsupportedOperation> {
         match call.f {
             "acquire" => Ok(Some(MutexOp::Acquire)),
             "release" => Ok(Some(MutexOp::Release)),
-            _ => Err(Foreign),
+            _ => Err(UnsupportedOperation),
         }
     }
 

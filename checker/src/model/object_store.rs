@@ -8,31 +8,33 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::{Call, Foreign, Kv, KvOp, Model, RegisterOp, Touches, Value};
+use super::{
+    KvModel, KvOp, Model, ModelCall, ModelValue, OperationScope, RegisterOp, UnsupportedOperation,
+};
 use crate::history::History;
-use crate::history::annotations::KeyDetail;
+use crate::history::annotations::KeyMetadata;
 use crate::history::operation::{MISMATCH, Operation, Outcome};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::ValueId;
 
-/// The model of a store with ETags and expiry, built for one history and its [`KeyDetail`]s.
+/// The model of a store with ETags and expiry, built for one history and its [`KeyMetadata`]s.
 ///
-/// A [`Call`] carries no details, so the model checks a [copy](ObjectStoreModel::indexed_history)
+/// A [`ModelCall`] carries no details, so the model checks a [copy](ObjectStoreModel::indexed_history)
 /// of the history in which each operation's argument is its index.
-pub(crate) struct ObjectStore {
-    operations: Vec<Result<Option<ObjectOp>, Foreign>>,
+pub(crate) struct ObjectStoreModel {
+    operations: Vec<Result<Option<ObjectStoreOp>, UnsupportedOperation>>,
     /// The value that represents a missing key. It differs from null if the initial value, which
     /// null stands for, is something else.
-    absent: Value,
+    absent: ModelValue,
     /// The values that were read or written with an ETag, by key and ETag.
-    tagged: FxHashMap<(Arc<str>, Arc<str>), Vec<Value>>,
+    values_by_tag: FxHashMap<(Arc<str>, Arc<str>), Vec<ModelValue>>,
     has_expiry: bool,
 }
 
 /// An operation on an [`ObjectStoreModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct ObjectOp {
-    steps: Vec<KeyStep>,
+pub(crate) struct ObjectStoreOp {
+    steps: Vec<ConditionalKeyOp>,
     /// Whether the store rejected the operation because its precondition failed.
     is_refused: bool,
     /// For a delete, the number of its keys that existed.
@@ -45,95 +47,110 @@ pub(crate) struct ObjectOp {
 
 /// An operation's preconditions on one key, and what it writes there.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-struct KeyStep {
+struct ConditionalKeyOp {
     key: Arc<str>,
-    requires_value: Option<Value>,
+    requires_value: Option<ModelValue>,
     requires_presence: bool,
     requires_tag: Option<Arc<str>>,
-    writes: Option<Value>,
+    writes: Option<ModelValue>,
     new_tag: Option<Arc<str>>,
     expires_ns: Option<u64>,
 }
 
 /// The state of all keys that operations have touched.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(crate) struct StoreState {
-    objects: BTreeMap<Arc<str>, Object>,
+pub(crate) struct ObjectStoreState {
+    objects: BTreeMap<Arc<str>, StoredObject>,
     /// Latest expiry time so far. Operations linearized later must not complete before it.
     now_ns: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Object {
-    value: Value,
-    tag: Tag,
+struct StoredObject {
+    value: ModelValue,
+    tag: EtagState,
     expires_ns: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Tag {
+enum EtagState {
     Known(Arc<str>),
     /// No operation has named the ETag yet. It cannot be that of a different value that was
     /// overwritten, nor one that the store rejected.
-    Open {
+    Unknown {
         excluded: BTreeSet<Arc<str>>,
     },
 }
 
-impl Object {
-    fn untagged(value: Value) -> Object {
-        Object { value, tag: Tag::Open { excluded: BTreeSet::new() }, expires_ns: None }
+impl StoredObject {
+    fn untagged(value: ModelValue) -> StoredObject {
+        StoredObject {
+            value,
+            tag: EtagState::Unknown { excluded: BTreeSet::new() },
+            expires_ns: None,
+        }
     }
 }
 
-impl ObjectStore {
+impl ObjectStoreModel {
     /// Builds the model for the operations that `is_included` accepts, and ignores the others.
-    pub(crate) fn new(history: &History, is_wanted: impl Fn(&Operation) -> bool) -> ObjectStore {
+    pub(crate) fn new(
+        history: &History,
+        is_included: impl Fn(&Operation) -> bool,
+    ) -> ObjectStoreModel {
         let annotations = history.annotations();
         let has_expiry = annotations.is_some_and(|annotations| annotations.has_expiry());
-        let none = KeyDetail::default();
+        let none = KeyMetadata::default();
         let read = |operation: &Operation| {
-            let detail = annotations.and_then(|it| it.detail(operation)).unwrap_or(&none);
-            match is_wanted(operation) {
-                true => ObjectOp::new(history, operation, detail, has_expiry),
+            let detail = annotations.and_then(|it| it.metadata(operation)).unwrap_or(&none);
+            match is_included(operation) {
+                true => ObjectStoreOp::new(history, operation, detail, has_expiry),
                 false => Ok(None),
             }
         };
         let operations: Vec<_> = history.operations.iter().map(read).collect();
-        let mut tagged: FxHashMap<_, Vec<Value>> = FxHashMap::default();
+        let mut values_by_tag: FxHashMap<_, Vec<ModelValue>> = FxHashMap::default();
         for op in operations.iter().flatten().flatten().filter(|op| !op.is_refused) {
             for step in &op.steps {
                 let read = step.requires_tag.as_ref().zip(step.requires_value.as_ref());
                 for (tag, value) in
                     step.new_tag.as_ref().zip(step.writes.as_ref()).into_iter().chain(read)
                 {
-                    tagged.entry((step.key.clone(), tag.clone())).or_default().push(value.clone());
+                    values_by_tag
+                        .entry((step.key.clone(), tag.clone()))
+                        .or_default()
+                        .push(value.clone());
                 }
             }
         }
         let has_other_initial = history.initial.as_deref().is_some_and(|it| it != "\"\"");
-        let absent = if has_other_initial { Value::of_json(REAL_NULL) } else { Value::Null };
-        ObjectStore { operations, absent, tagged, has_expiry }
+        let absent =
+            if has_other_initial { ModelValue::from_json(REAL_NULL) } else { ModelValue::Null };
+        ObjectStoreModel { operations, absent, values_by_tag, has_expiry }
     }
 
     /// Returns a copy of `history` in which each operation's argument is its index.
-    pub(crate) fn indexed(history: &History) -> History {
+    pub(crate) fn indexed_history(history: &History) -> History {
         let mut indexed = history.clone();
         for (operation, index) in indexed.operations.iter_mut().zip(0..) {
-            operation.argument = ValueId::of_integer(index).unwrap_or(ValueId::NULL);
+            operation.argument = ValueId::from_integer(index).unwrap_or(ValueId::NULL);
         }
         indexed
     }
 
-    fn operation(&self, call: &Call<'_>) -> Result<Option<&ObjectOp>, Foreign> {
+    fn lookup_operation(
+        &self,
+        call: &ModelCall<'_>,
+    ) -> Result<Option<&ObjectStoreOp>, UnsupportedOperation> {
         let index = call.argument.integer().and_then(|index| usize::try_from(index).ok());
-        let operation = index.and_then(|index| self.operations.get(index)).ok_or(Foreign)?;
+        let operation =
+            index.and_then(|index| self.operations.get(index)).ok_or(UnsupportedOperation)?;
         operation.as_ref().map(Option::as_ref).map_err(|foreign| *foreign)
     }
 
     /// Returns whether `object` meets the preconditions of `step`, or `None` if that depends on an
     /// unknown ETag.
-    fn holds(&self, step: &KeyStep, object: &Object) -> Option<bool> {
+    fn meets_preconditions(&self, step: &ConditionalKeyOp, object: &StoredObject) -> Option<bool> {
         let needs_key = step.requires_presence || step.requires_tag.is_some();
         if step.requires_value.as_ref().is_some_and(|value| *value != object.value)
             || (needs_key && object.value == self.absent)
@@ -142,9 +159,9 @@ impl ObjectStore {
         }
         let Some(tag) = &step.requires_tag else { return Some(true) };
         match &object.tag {
-            Tag::Known(known) => Some(known == tag),
-            Tag::Open { excluded } => {
-                let values = self.tagged.get(&(step.key.clone(), tag.clone()));
+            EtagState::Known(known) => Some(known == tag),
+            EtagState::Unknown { excluded } => {
+                let values = self.values_by_tag.get(&(step.key.clone(), tag.clone()));
                 let is_possible = values.is_none_or(|values| values.contains(&object.value));
                 (!is_possible || excluded.contains(tag)).then_some(false)
             }
@@ -152,51 +169,66 @@ impl ObjectStore {
     }
 
     /// Expires `object`, or returns `None` if it cannot have expired before `op` completed.
-    fn expire(&self, object: &mut Object, op: &ObjectOp, now_ns: &mut u64) -> Option<()> {
+    fn try_expire(
+        &self,
+        object: &mut StoredObject,
+        op: &ObjectStoreOp,
+        now_ns: &mut u64,
+    ) -> Option<()> {
         let expires_ns = object.expires_ns.filter(|expires_ns| *expires_ns <= op.returned_ns)?;
         *now_ns = expires_ns.max(*now_ns);
-        *object = Object::untagged(self.absent.clone());
+        *object = StoredObject::untagged(self.absent.clone());
         Some(())
     }
 
     /// Expires keys, earliest first, until exactly `count` of those that `op` deletes still exist.
-    fn remove_count(&self, state: &mut StoreState, op: &ObjectOp, count: i64) -> Option<()> {
+    fn expire_to_match_count(
+        &self,
+        state: &mut ObjectStoreState,
+        op: &ObjectStoreOp,
+        count: i64,
+    ) -> Option<()> {
         let is_deleted = |key: &Arc<str>| op.steps.iter().any(|step| step.key == *key);
         for step in &op.steps {
-            state.objects.entry(step.key.clone()).or_insert_with(|| Object::untagged(Value::Null));
+            state
+                .objects
+                .entry(step.key.clone())
+                .or_insert_with(|| StoredObject::untagged(ModelValue::Null));
         }
         let objects =
             state.objects.iter_mut().filter(|(key, it)| is_deleted(key) && it.value != self.absent);
-        let mut present: Vec<&mut Object> = objects.map(|(_, object)| object).collect();
+        let mut present: Vec<&mut StoredObject> = objects.map(|(_, object)| object).collect();
         present.sort_by_key(|object| object.expires_ns.unwrap_or(u64::MAX));
         let n_expired = present.len().checked_sub(usize::try_from(count).ok()?)?;
         present
             .into_iter()
             .take(n_expired)
-            .try_for_each(|it| self.expire(it, op, &mut state.now_ns))
+            .try_for_each(|it| self.try_expire(it, op, &mut state.now_ns))
     }
 }
 
-impl ObjectOp {
+impl ObjectStoreOp {
     fn new(
         history: &History,
         operation: &Operation,
-        detail: &KeyDetail,
+        detail: &KeyMetadata,
         has_expiry: bool,
-    ) -> Result<Option<ObjectOp>, Foreign> {
-        let mut call = Call::of(history, operation);
+    ) -> Result<Option<ObjectStoreOp>, UnsupportedOperation> {
+        let mut call = ModelCall::from_operation(history, operation);
         let is_conditional =
             call.f == "cas" || detail.requires_presence || detail.requires_tag.is_some();
         let is_refused = call.outcome == Outcome::Fail && call.seen.is_none();
         let op = match call.outcome {
-            Outcome::Fail if !is_refused => Kv.failed(&call),
-            Outcome::Fail if is_conditional && call.error == Some(MISMATCH) => Kv.read(&call)?,
+            Outcome::Fail if !is_refused => KvModel.failed(&call),
+            Outcome::Fail if is_conditional && call.error == Some(MISMATCH) => {
+                KvModel.read(&call)?
+            }
             Outcome::Fail => None,
-            _ => Kv.read(&call)?,
+            _ => KvModel.read(&call)?,
         };
         let Some(KvOp(micros)) = op else { return Ok(None) };
         // A failure that reports the current value is a plain read.
-        let none = KeyDetail::default();
+        let none = KeyMetadata::default();
         let detail = if call.seen.take().is_some() && call.outcome == Outcome::Fail {
             &none
         } else {
@@ -209,26 +241,26 @@ impl ObjectOp {
                 RegisterOp::Read(seen) => (Some(seen), None),
                 RegisterOp::Write(new) => (None, Some(new)),
                 RegisterOp::Cas(old, new) => (Some(old), Some(new)),
-                RegisterOp::NotRead(_) | RegisterOp::Append(_) => return Err(Foreign),
+                RegisterOp::NotRead(_) | RegisterOp::Append(_) => return Err(UnsupportedOperation),
             };
             let (required, new_tag) = match writes {
                 Some(_) => (&detail.requires_tag, detail.tag.clone()),
                 None => (&detail.tag, None),
             };
-            steps.push(KeyStep {
+            steps.push(ConditionalKeyOp {
                 key: micro.key.into(),
                 requires_value,
                 requires_presence: detail.requires_presence,
                 requires_tag: required.clone(),
                 writes: writes.filter(|_| !is_refused),
                 new_tag,
-                expires_ns: detail.lifetime_ns.map(|it| it.saturating_add(invoked_ns)),
+                expires_ns: detail.ttl_ns.map(|it| it.saturating_add(invoked_ns)),
             });
         }
         let returned_ns =
             operation.returned_ns().map_or(u64::MAX, |it| it.saturating_add(error_ns));
         let (invoked_ns, returned_ns) = if has_expiry { (invoked_ns, returned_ns) } else { (0, 0) };
-        Ok(Some(ObjectOp {
+        Ok(Some(ObjectStoreOp {
             steps,
             is_refused,
             n_removed: detail.n_removed,
@@ -238,66 +270,69 @@ impl ObjectOp {
     }
 }
 
-impl Model for ObjectStore {
-    type Op = ObjectOp;
-    type State = StoreState;
+impl Model for ObjectStoreModel {
+    type Op = ObjectStoreOp;
+    type State = ObjectStoreState;
 
     fn name(&self) -> &'static str {
         "key-value store"
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<ObjectOp>, Foreign> {
-        self.operation(call).map(Option::<&ObjectOp>::cloned)
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<ObjectStoreOp>, UnsupportedOperation> {
+        self.lookup_operation(call).map(Option::<&ObjectStoreOp>::cloned)
     }
 
-    fn failed(&self, call: &Call<'_>) -> Option<ObjectOp> {
-        self.operation(call).ok()?.cloned()
+    fn failed(&self, call: &ModelCall<'_>) -> Option<ObjectStoreOp> {
+        self.lookup_operation(call).ok()?.cloned()
     }
 
-    fn touches(&self, call: &Call<'_>) -> Touches {
-        match self.operation(call) {
+    fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
+        match self.lookup_operation(call) {
             Ok(Some(op)) if call.f == "txn" => {
-                Touches::Keys(op.steps.iter().map(|step| step.key.to_string()).collect())
+                OperationScope::Keys(op.steps.iter().map(|step| step.key.to_string()).collect())
             }
-            _ => Touches::Key,
+            _ => OperationScope::Key,
         }
     }
 
-    fn initial(&self) -> StoreState {
-        StoreState::default()
+    fn initial(&self) -> ObjectStoreState {
+        ObjectStoreState::default()
     }
 
-    fn step(&self, state: &StoreState, op: &ObjectOp) -> Option<StoreState> {
+    fn step(&self, state: &ObjectStoreState, op: &ObjectStoreOp) -> Option<ObjectStoreState> {
         if op.returned_ns < state.now_ns {
             return None;
         }
         let mut state = state.clone();
         if let Some(count) = op.n_removed {
-            self.remove_count(&mut state, op, count)?;
+            self.expire_to_match_count(&mut state, op, count)?;
         }
         for step in &op.steps {
             let mut object =
-                state.objects.remove(&step.key).unwrap_or(Object::untagged(Value::Null));
-            if self.holds(step, &object) == Some(op.is_refused) {
-                self.expire(&mut object, op, &mut state.now_ns)?;
-                (self.holds(step, &object) != Some(op.is_refused)).then_some(())?;
+                state.objects.remove(&step.key).unwrap_or(StoredObject::untagged(ModelValue::Null));
+            if self.meets_preconditions(step, &object) == Some(op.is_refused) {
+                self.try_expire(&mut object, op, &mut state.now_ns)?;
+                (self.meets_preconditions(step, &object) != Some(op.is_refused)).then_some(())?;
             }
-            if let (None, Some(tag)) = (self.holds(step, &object), step.requires_tag.clone()) {
+            if let (None, Some(tag)) =
+                (self.meets_preconditions(step, &object), step.requires_tag.clone())
+            {
                 match &mut object.tag {
-                    Tag::Open { excluded } if op.is_refused => drop(excluded.insert(tag)),
-                    open => *open = Tag::Known(tag),
+                    EtagState::Unknown { excluded } if op.is_refused => drop(excluded.insert(tag)),
+                    open => *open = EtagState::Known(tag),
                 }
             }
             if let Some(value) = &step.writes {
                 let is_other = *value != object.value && *value != self.absent;
                 let excluded = match object.tag {
-                    Tag::Known(tag) if is_other => BTreeSet::from([tag]),
+                    EtagState::Known(tag) if is_other => BTreeSet::from([tag]),
                     _ => BTreeSet::new(),
                 };
-                let tag = step.new_tag.clone().map_or(Tag::Open { excluded }, Tag::Known);
-                object = Object { value: value.clone(), tag, expires_ns: step.expires_ns };
+                let tag =
+                    step.new_tag.clone().map_or(EtagState::Unknown { excluded }, EtagState::Known);
+                object = StoredObject { value: value.clone(), tag, expires_ns: step.expires_ns };
             }
-            if object != Object::untagged(Value::Null) {
+            if object != StoredObject::untagged(ModelValue::Null) {
                 state.objects.insert(step.key.clone(), object);
             }
         }
@@ -308,7 +343,7 @@ impl Model for ObjectStore {
         Some(state)
     }
 
-    fn observes(&self, op: &ObjectOp) -> bool {
+    fn observes(&self, op: &ObjectStoreOp) -> bool {
         op.steps.iter().all(|step| {
             let may_need_expiry =
                 op.is_refused || step.requires_value.as_ref() == Some(&self.absent);
@@ -318,10 +353,10 @@ impl Model for ObjectStore {
         })
     }
 
-    fn state_bytes(&self, state: &StoreState) -> usize {
+    fn state_bytes(&self, state: &ObjectStoreState) -> usize {
         /// A `BTreeMap` node has room for eleven entries and is at least half full.
         const NODE_ENTRIES: usize = 11;
         let entries = (2 * state.objects.len()).next_multiple_of(NODE_ENTRIES);
-        size_of_val(state) + entries * size_of::<(Arc<str>, Object)>()
+        size_of_val(state) + entries * size_of::<(Arc<str>, StoredObject)>()
     }
 }

@@ -2,53 +2,55 @@
 
 use std::collections::VecDeque;
 
-use super::{Call, Foreign, Model, Value};
+use super::{Model, ModelCall, ModelValue, UnsupportedOperation};
 
 /// A FIFO queue that starts empty. `enqueue` adds a value; `dequeue` returns the oldest, or null if
 /// the queue is empty.
 ///
 /// `drain` is not atomic, so this model cannot check a history that contains one.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Queue;
+pub struct QueueModel;
 
 /// An operation on a [`QueueModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum QueueOp {
     /// Adds this value at the back.
-    Enqueue(Value),
+    Enqueue(ModelValue),
     /// A dequeue that returned this value.
-    Dequeue(Value),
+    Dequeue(ModelValue),
     /// A dequeue that found the queue empty.
     Empty,
     /// A dequeue whose result is unknown.
     DequeueUnseen,
 }
 
-impl Model for Queue {
+impl Model for QueueModel {
     type Op = QueueOp;
-    type State = VecDeque<Value>;
+    type State = VecDeque<ModelValue>;
 
     fn name(&self) -> &'static str {
         "queue"
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<QueueOp>, Foreign> {
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<QueueOp>, UnsupportedOperation> {
         Ok(Some(match (call.f, &call.seen) {
             // An empty queue returns null, so a null element would be ambiguous.
-            ("enqueue", _) if call.argument == Value::Null => return Err(Foreign),
+            ("enqueue", _) if call.argument == ModelValue::Null => {
+                return Err(UnsupportedOperation);
+            }
             ("enqueue", _) => QueueOp::Enqueue(call.argument.clone()),
             ("dequeue", None) => QueueOp::DequeueUnseen,
-            ("dequeue", Some(Value::Null)) => QueueOp::Empty,
+            ("dequeue", Some(ModelValue::Null)) => QueueOp::Empty,
             ("dequeue", Some(seen)) => QueueOp::Dequeue(seen.clone()),
-            _ => return Err(Foreign),
+            _ => return Err(UnsupportedOperation),
         }))
     }
 
-    fn initial(&self) -> VecDeque<Value> {
+    fn initial(&self) -> VecDeque<ModelValue> {
         VecDeque::new()
     }
 
-    fn step(&self, state: &VecDeque<Value>, op: &QueueOp) -> Option<VecDeque<Value>> {
+    fn step(&self, state: &VecDeque<ModelValue>, op: &QueueOp) -> Option<VecDeque<ModelValue>> {
         let taken = || {
             let mut rest = state.clone();
             rest.pop_front();
@@ -67,7 +69,7 @@ impl Model for Queue {
         }
     }
 
-    fn advance(&self, state: &mut VecDeque<Value>, op: &QueueOp) -> bool {
+    fn advance(&self, state: &mut VecDeque<ModelValue>, op: &QueueOp) -> bool {
         match op {
             QueueOp::Enqueue(value) => state.push_back(value.clone()),
             QueueOp::Dequeue(value) => return state.pop_front().as_ref() == Some(value),
@@ -81,7 +83,7 @@ impl Model for Queue {
         *op == QueueOp::Empty
     }
 
-    fn values(&self, op: &QueueOp) -> Vec<Value> {
+    fn values(&self, op: &QueueOp) -> Vec<ModelValue> {
         match op {
             QueueOp::Enqueue(value) | QueueOp::Dequeue(value) => vec![value.clone()],
             QueueOp::Empty | QueueOp::DequeueUnseen => Vec::new(),
@@ -90,11 +92,11 @@ impl Model for Queue {
 
     /// Keeps dequeues with unknown results: they are optional, so they can be skipped if their
     /// value is dropped.
-    fn project(&self, op: &QueueOp, kept: &dyn Fn(&Value) -> bool) -> Option<QueueOp> {
+    fn project(&self, op: &QueueOp, kept: &dyn Fn(&ModelValue) -> bool) -> Option<QueueOp> {
         self.values(op).iter().all(kept).then(|| op.clone())
     }
 
-    fn state_bytes(&self, state: &VecDeque<Value>) -> usize {
-        size_of_val(state) + state.capacity() * size_of::<Value>()
+    fn state_bytes(&self, state: &VecDeque<ModelValue>) -> usize {
+        size_of_val(state) + state.capacity() * size_of::<ModelValue>()
     }
 }

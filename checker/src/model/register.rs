@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
-use super::{Call, Foreign, Model, Value};
+use super::{Model, ModelCall, ModelValue, UnsupportedOperation};
 
 /// A register with `read` and `write`, whose initial value is null.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Register;
+pub struct RegisterModel;
 
 /// A [`RegisterModel`] that also supports `cas` with the argument `[expected, new]`.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct CasRegister;
+pub struct CasRegisterModel;
 
 /// An operation on one register, including the value that it observed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RegisterOp {
     /// A read that returned this value.
-    Read(Value),
+    Read(ModelValue),
     /// A failed compare-and-set that shows only that the register did not hold this value.
-    NotRead(Value),
+    NotRead(ModelValue),
     /// A write of this value.
-    Write(Value),
+    Write(ModelValue),
     /// A successful compare-and-set from the first value to the second.
-    Cas(Value, Value),
+    Cas(ModelValue, ModelValue),
     /// Appends this text, treating null as the empty string. Only [`KvModel`](super::KvModel) uses
     /// it.
     Append(Arc<str>),
@@ -30,22 +30,25 @@ pub enum RegisterOp {
 
 impl RegisterOp {
     /// Parses a `read`, `write` or `cas`. Returns `None` for a read whose result is unknown.
-    pub(super) fn of(f: &str, call: &Call<'_>) -> Result<Option<RegisterOp>, Foreign> {
+    pub(super) fn from_call(
+        f: &str,
+        call: &ModelCall<'_>,
+    ) -> Result<Option<RegisterOp>, UnsupportedOperation> {
         Ok(match f {
             "read" => call.seen.clone().map(RegisterOp::Read),
             "write" => Some(RegisterOp::Write(call.argument.clone())),
             "cas" => {
-                let (expected, new) = call.argument.pair().ok_or(Foreign)?;
+                let (expected, new) = call.argument.pair().ok_or(UnsupportedOperation)?;
                 Some(RegisterOp::Cas(expected, new))
             }
-            _ => return Err(Foreign),
+            _ => return Err(UnsupportedOperation),
         })
     }
 
     /// Parses a failed `cas` that reports the current value or a mismatch. Any other error, such as
     /// a refused connection, means that nothing was compared. A failure without an error counts as
     /// a mismatch, as in Porcupine's etcd model.
-    pub(super) fn of_failed(call: &Call<'_>) -> Option<RegisterOp> {
+    pub(super) fn from_failed_call(call: &ModelCall<'_>) -> Option<RegisterOp> {
         if call.f != "cas" {
             return None;
         }
@@ -60,14 +63,16 @@ impl RegisterOp {
 
     /// Returns the register's value after this operation, or `None` if the operation is illegal on
     /// `current`. Appending to a non-string is illegal.
-    pub(super) fn applied(&self, held: &Value) -> Option<Value> {
+    pub(super) fn apply_to(&self, current: &ModelValue) -> Option<ModelValue> {
         match self {
-            RegisterOp::Read(seen) => (seen == held).then(|| held.clone()),
-            RegisterOp::NotRead(other) => (other != held).then(|| held.clone()),
+            RegisterOp::Read(seen) => (seen == current).then(|| current.clone()),
+            RegisterOp::NotRead(other) => (other != current).then(|| current.clone()),
             RegisterOp::Write(new) => Some(new.clone()),
-            RegisterOp::Cas(expected, new) => (expected == held).then(|| new.clone()),
-            RegisterOp::Append(text) if *held == Value::Null => Some(Value::of_text(text)),
-            RegisterOp::Append(text) => Some(Value::of_text(&(held.text()? + text))),
+            RegisterOp::Cas(expected, new) => (expected == current).then(|| new.clone()),
+            RegisterOp::Append(text) if *current == ModelValue::Null => {
+                Some(ModelValue::from_text(text))
+            }
+            RegisterOp::Append(text) => Some(ModelValue::from_text(&(current.text()? + text))),
         }
     }
 
@@ -80,40 +85,43 @@ macro_rules! register {
     ($model:ident, $name:literal, $read:expr, $failed:expr, $values:expr) => {
         impl Model for $model {
             type Op = RegisterOp;
-            type State = Value;
+            type State = ModelValue;
 
             fn name(&self) -> &'static str {
                 $name
             }
 
-            fn read(&self, call: &Call<'_>) -> Result<Option<RegisterOp>, Foreign> {
+            fn read(
+                &self,
+                call: &ModelCall<'_>,
+            ) -> Result<Option<RegisterOp>, UnsupportedOperation> {
                 $read(call)
             }
 
-            fn failed(&self, call: &Call<'_>) -> Option<RegisterOp> {
+            fn failed(&self, call: &ModelCall<'_>) -> Option<RegisterOp> {
                 $failed(call)
             }
 
-            fn initial(&self) -> Value {
-                Value::Null
+            fn initial(&self) -> ModelValue {
+                ModelValue::Null
             }
 
-            fn step(&self, state: &Value, op: &RegisterOp) -> Option<Value> {
-                op.applied(state)
+            fn step(&self, state: &ModelValue, op: &RegisterOp) -> Option<ModelValue> {
+                op.apply_to(state)
             }
 
             fn observes(&self, op: &RegisterOp) -> bool {
                 op.observes()
             }
 
-            fn values(&self, op: &RegisterOp) -> Vec<Value> {
+            fn values(&self, op: &RegisterOp) -> Vec<ModelValue> {
                 $values(op)
             }
 
             fn project(
                 &self,
                 op: &RegisterOp,
-                kept: &dyn Fn(&Value) -> bool,
+                kept: &dyn Fn(&ModelValue) -> bool,
             ) -> Option<RegisterOp> {
                 $values(op).iter().all(kept).then(|| op.clone())
             }
@@ -122,26 +130,26 @@ macro_rules! register {
 }
 
 register!(
-    Register,
+    RegisterModel,
     "register",
-    |call: &Call<'_>| match call.f {
-        "cas" => Err(Foreign),
-        f => RegisterOp::of(f, call),
+    |call: &ModelCall<'_>| match call.f {
+        "cas" => Err(UnsupportedOperation),
+        f => RegisterOp::from_call(f, call),
     },
-    |_: &Call<'_>| None,
+    |_: &ModelCall<'_>| None,
     // Null is the initial value, so it cannot be dropped.
     |op: &RegisterOp| match op {
-        RegisterOp::Read(value) | RegisterOp::Write(value) if *value != Value::Null =>
+        RegisterOp::Read(value) | RegisterOp::Write(value) if *value != ModelValue::Null =>
             vec![value.clone()],
         _ => Vec::new(),
     }
 );
 
 register!(
-    CasRegister,
+    CasRegisterModel,
     "cas-register",
-    |call: &Call<'_>| RegisterOp::of(call.f, call),
-    |call: &Call<'_>| RegisterOp::of_failed(call),
+    |call: &ModelCall<'_>| RegisterOp::from_call(call.f, call),
+    |call: &ModelCall<'_>| RegisterOp::from_failed_call(call),
     // No value may be dropped, since a failed or chained compare-and-set could depend on it.
     |_: &RegisterOp| Vec::new()
 );

@@ -14,17 +14,17 @@ static ALIASES: LazyLock<Vec<&str>> = LazyLock::new(|| {
     ["acquired-permits"].into_iter().chain(NAMES.iter().map(String::as_str)).collect()
 });
 
-pub(super) fn name(permits: Option<NonZeroU8>) -> &'static str {
+pub(super) fn semaphore_name(permits: Option<NonZeroU8>) -> &'static str {
     permits.map_or("semaphore", |permits| &NAMES[usize::from(permits.get()) - 1])
 }
 
 /// Returns the semaphore model's aliases, including one for each capacity.
-pub(super) fn names_with_permits() -> &'static [&'static str] {
+pub(super) fn semaphore_aliases() -> &'static [&'static str] {
     &ALIASES
 }
 
 /// Parses a model name that includes the capacity, such as `semaphore-2`.
-pub(super) fn named(name: &str) -> Option<ModelChoice> {
+pub(super) fn parse_semaphore_name(name: &str) -> Option<ModelChoice> {
     let permits = name.strip_prefix(PREFIX)?;
     permits.parse().ok().map(|permits| ModelChoice::Semaphore(Some(permits)))
 }

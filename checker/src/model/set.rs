@@ -2,37 +2,37 @@
 
 use std::collections::BTreeSet;
 
-use super::{Call, Foreign, Model, Touches, Value};
+use super::{Model, ModelCall, ModelValue, OperationScope, UnsupportedOperation};
 
 /// A set that starts empty. It supports `add`, `remove`, `contains` (true or false), and `read`,
 /// which returns all elements.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Set;
+pub struct SetModel;
 
 /// An operation on a [`SetModel`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum SetOp {
     /// Inserts this value.
-    Add(Value),
+    Add(ModelValue),
     /// Removes this value.
-    Remove(Value),
+    Remove(ModelValue),
     /// A membership test of this value, with its result.
-    Contains(Value, bool),
+    Contains(ModelValue, bool),
     /// A read that returned exactly these elements.
-    Read(BTreeSet<Value>),
+    Read(BTreeSet<ModelValue>),
     /// A read that returned this value twice, which is never legal.
-    Twice(Value),
+    Twice(ModelValue),
 }
 
-impl Model for Set {
+impl Model for SetModel {
     type Op = SetOp;
-    type State = BTreeSet<Value>;
+    type State = BTreeSet<ModelValue>;
 
     fn name(&self) -> &'static str {
         "set"
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<SetOp>, Foreign> {
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<SetOp>, UnsupportedOperation> {
         let value = || call.argument.clone();
         Ok(match (call.f, &call.seen) {
             ("add", _) => Some(SetOp::Add(value())),
@@ -40,44 +40,44 @@ impl Model for Set {
             ("contains" | "read", None) => None,
             ("contains", Some(seen)) => {
                 // Some stores return 1 and 0 instead of booleans.
-                let there = match seen {
-                    Value::Integer(number @ 0..=1) => *number == 1,
-                    seen => seen.boolean().ok_or(Foreign)?,
+                let is_present = match seen {
+                    ModelValue::Integer(number @ 0..=1) => *number == 1,
+                    seen => seen.boolean().ok_or(UnsupportedOperation)?,
                 };
-                Some(SetOp::Contains(value(), there))
+                Some(SetOp::Contains(value(), is_present))
             }
             // A set that was never created is empty.
-            ("read", Some(Value::Null)) => Some(SetOp::Read(BTreeSet::new())),
+            ("read", Some(ModelValue::Null)) => Some(SetOp::Read(BTreeSet::new())),
             ("read", Some(seen)) => {
-                let items = seen.members().ok_or(Foreign)?;
-                let values: BTreeSet<Value> = items.iter().cloned().collect();
+                let items = seen.members().ok_or(UnsupportedOperation)?;
+                let values: BTreeSet<ModelValue> = items.iter().cloned().collect();
                 if values.len() == items.len() {
                     return Ok(Some(SetOp::Read(values)));
                 }
                 let mut seen = BTreeSet::new();
                 items.into_iter().find(|item| !seen.insert(item.clone())).map(SetOp::Twice)
             }
-            _ => return Err(Foreign),
+            _ => return Err(UnsupportedOperation),
         })
     }
 
     /// Elements are independent of each other, except that a read of the whole set observes them
     /// together.
-    fn touches(&self, call: &Call<'_>) -> Touches {
+    fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
         match call.f {
-            "add" | "remove" | "contains" => Touches::Member(call.argument.clone()),
-            _ => Touches::Key,
+            "add" | "remove" | "contains" => OperationScope::Member(call.argument.clone()),
+            _ => OperationScope::Key,
         }
     }
 
-    fn initial(&self) -> BTreeSet<Value> {
+    fn initial(&self) -> BTreeSet<ModelValue> {
         BTreeSet::new()
     }
 
-    fn step(&self, state: &BTreeSet<Value>, op: &SetOp) -> Option<BTreeSet<Value>> {
+    fn step(&self, state: &BTreeSet<ModelValue>, op: &SetOp) -> Option<BTreeSet<ModelValue>> {
         let allowed = match op {
             SetOp::Add(_) | SetOp::Remove(_) => true,
-            SetOp::Contains(value, there) => state.contains(value) == *there,
+            SetOp::Contains(value, is_present) => state.contains(value) == *is_present,
             SetOp::Read(seen) => seen == state,
             SetOp::Twice(_) => false,
         };
@@ -92,11 +92,11 @@ impl Model for Set {
         })
     }
 
-    fn advance(&self, state: &mut BTreeSet<Value>, op: &SetOp) -> bool {
+    fn advance(&self, state: &mut BTreeSet<ModelValue>, op: &SetOp) -> bool {
         match op {
             SetOp::Add(value) => drop(state.insert(value.clone())),
             SetOp::Remove(value) => drop(state.remove(value)),
-            SetOp::Contains(value, there) => return state.contains(value) == *there,
+            SetOp::Contains(value, is_present) => return state.contains(value) == *is_present,
             SetOp::Read(seen) => return seen == state,
             SetOp::Twice(_) => return false,
         }
@@ -107,7 +107,7 @@ impl Model for Set {
         matches!(op, SetOp::Contains(..) | SetOp::Read(_) | SetOp::Twice(_))
     }
 
-    fn values(&self, op: &SetOp) -> Vec<Value> {
+    fn values(&self, op: &SetOp) -> Vec<ModelValue> {
         match op {
             SetOp::Add(value)
             | SetOp::Remove(value)
@@ -117,7 +117,7 @@ impl Model for Set {
         }
     }
 
-    fn project(&self, op: &SetOp, kept: &dyn Fn(&Value) -> bool) -> Option<SetOp> {
+    fn project(&self, op: &SetOp, kept: &dyn Fn(&ModelValue) -> bool) -> Option<SetOp> {
         match op {
             SetOp::Read(values) => {
                 Some(SetOp::Read(values.iter().filter(|value| kept(value)).cloned().collect()))
@@ -129,8 +129,8 @@ impl Model for Set {
         }
     }
 
-    fn state_bytes(&self, state: &BTreeSet<Value>) -> usize {
+    fn state_bytes(&self, state: &BTreeSet<ModelValue>) -> usize {
         // A B-tree's nodes are about two thirds full.
-        size_of_val(state) + state.len() * size_of::<Value>() * 3 / 2
+        size_of_val(state) + state.len() * size_of::<ModelValue>() * 3 / 2
     }
 }

@@ -46,12 +46,12 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use self::key::Key;
-use crate::linearizability::{Certificate, Place};
+use self::key::OnlineKeyState;
+use crate::linearizability::{Certificate, RegisterOpRef};
 
 /// A register value, as far as the online checker distinguishes values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Value {
+pub enum OnlineValue {
     /// The initial value, before any write.
     Null,
     /// An integer, which is what Squall's clients write.
@@ -63,17 +63,17 @@ pub enum Value {
 
 /// The register operation that an invocation requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Asked {
+pub enum OnlineRequest {
     /// A read of the current value.
     Read,
     /// A write of this value.
-    Write(Value),
+    Write(OnlineValue),
     /// A compare-and-set.
     Cas {
         /// The value that the register must hold.
-        expected: Value,
+        expected: OnlineValue,
         /// The value to write.
-        new: Value,
+        new: OnlineValue,
     },
     /// Any other operation, which leaves its key to the offline check.
     Other,
@@ -81,20 +81,20 @@ pub enum Asked {
 
 /// The completion of a register operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ended {
+pub enum OnlineCompletion {
     /// `ok`, with the value that a read returned. The value is ignored for writes.
-    Ok(Value),
+    Ok(OnlineValue),
     /// `fail`: the operation had no effect and never will.
     Failed,
     /// `fail` of a compare-and-set that found this value instead of the expected one.
-    Differed(Value),
+    Differed(OnlineValue),
     /// `info`: the operation may have taken effect, or may do so later.
     Unknown,
 }
 
 /// The first linearizability violation that the online checker found on a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
+pub struct OnlineViolation {
     /// The affected key; `None` for operations without a key.
     pub key: Option<Arc<str>>,
     /// The proof, in terms of the indices given at invocation. If compare-and-sets are involved, it
@@ -107,7 +107,7 @@ pub struct Violation {
 
 /// A key that the online checker leaves to the offline check, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeftKey {
+pub struct AbandonedKey {
     /// The affected key; `None` for operations without a key.
     pub key: Option<Arc<str>>,
     /// Why the key was abandoned: lower case, without a full stop.
@@ -116,7 +116,7 @@ pub struct LeftKey {
 
 /// The number of values that the online checker keeps in memory, summed over all keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Size {
+pub struct OnlineStateSize {
     /// Values that may still legally be read.
     pub live: usize,
     /// Values whose write has not completed, and that have not been read.
@@ -128,33 +128,33 @@ pub struct Size {
 /// An incremental linearizability checker for registers. It takes events in the order of the
 /// recorder's queue.
 #[derive(Debug, Default)]
-pub struct Online {
+pub struct OnlineRegisterChecker {
     slack_ns: i64,
     newest_ns: i64,
-    keys: Vec<Key>,
+    keys: Vec<OnlineKeyState>,
     /// Index into `keys` by name. Never iterated, because its order is arbitrary.
-    key_of: FxHashMap<Option<Arc<str>>, usize>,
+    key_indices: FxHashMap<Option<Arc<str>>, usize>,
     /// The pending operation of each process. Never iterated.
-    in_flight: FxHashMap<u64, InFlight>,
-    left: Vec<LeftKey>,
+    in_flight: FxHashMap<u64, PendingRegisterOp>,
+    abandoned: Vec<AbandonedKey>,
     /// The keys that may have values to retire, without duplicates. Each completion processes one,
     /// so that idle keys shrink too, and no completion costs more than one key's live values.
-    to_visit: VecDeque<usize>,
+    retire_queue: VecDeque<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct InFlight {
+struct PendingRegisterOp {
     key: usize,
-    asked: Asked,
-    place: u32,
+    request: OnlineRequest,
+    index: u32,
     invoked_ns: i64,
 }
 
-impl Online {
+impl OnlineRegisterChecker {
     /// Creates a checker that tolerates events arriving up to `slack_ns` after events with later
     /// timestamps. Use 0 for a history sorted by time.
-    pub fn new(slack_ns: u64) -> Online {
-        Online { slack_ns: finite(slack_ns), ..Online::default() }
+    pub fn new(slack_ns: u64) -> OnlineRegisterChecker {
+        OnlineRegisterChecker { slack_ns: clamp_time(slack_ns), ..OnlineRegisterChecker::default() }
     }
 
     /// Records an invocation. `index` identifies the operation; it must be unique and below 2^32 -
@@ -162,76 +162,89 @@ impl Online {
     pub fn invoke(
         &mut self,
         process: u64,
-        place: u32,
+        index: u32,
         key: Option<Arc<str>>,
-        asked: Asked,
+        request: OnlineRequest,
         time_ns: u64,
     ) {
-        let invoked_ns = finite(time_ns);
+        let invoked_ns = clamp_time(time_ns);
         self.newest_ns = self.newest_ns.max(invoked_ns);
-        let number = *self.key_of.entry(key).or_insert_with_key(|name| {
-            self.keys.push(Key::new(name.clone()));
+        let key_index = *self.key_indices.entry(key).or_insert_with_key(|name| {
+            self.keys.push(OnlineKeyState::new(name.clone()));
             self.keys.len() - 1
         });
-        let in_flight = InFlight { key: number, asked, place, invoked_ns };
-        let key = &mut self.keys[number];
-        if !std::mem::replace(&mut key.is_to_be_visited, true) {
-            self.to_visit.push_back(number);
+        let in_flight = PendingRegisterOp { key: key_index, request, index, invoked_ns };
+        let key = &mut self.keys[key_index];
+        if !std::mem::replace(&mut key.is_queued, true) {
+            self.retire_queue.push_back(key_index);
         }
-        let left = key.invoke(&in_flight);
-        self.left.extend(left);
+        let abandoned = key.invoke(&in_flight);
+        self.abandoned.extend(abandoned);
         self.in_flight.insert(process, in_flight);
     }
 
     /// Records the completion of the process's pending operation, and returns the violation if this
     /// completion proves one. Ignores completions without an invocation, and keys that already have
     /// a violation.
-    pub fn complete(&mut self, process: u64, ended: Ended, time_ns: u64) -> Option<Violation> {
-        let returned_ns = finite(time_ns);
+    pub fn complete(
+        &mut self,
+        process: u64,
+        completion: OnlineCompletion,
+        time_ns: u64,
+    ) -> Option<OnlineViolation> {
+        let returned_ns = clamp_time(time_ns);
         self.newest_ns = self.newest_ns.max(returned_ns);
         let operation = self.in_flight.remove(&process)?;
         let key = &mut self.keys[operation.key];
-        let violation = key.complete(&operation, ended, returned_ns).map(|certificate| Violation {
-            key: key.name().cloned(),
-            certificate,
-            completed_ns: time_ns,
+        let violation = key.complete(&operation, completion, returned_ns).map(|certificate| {
+            OnlineViolation { key: key.name().cloned(), certificate, completed_ns: time_ns }
         });
-        self.visit_a_key();
+        self.retire_next_key();
         violation
     }
 
-    fn visit_a_key(&mut self) {
-        let Some(number) = self.to_visit.pop_front() else { return };
-        let key = &mut self.keys[number];
-        key.is_to_be_visited = key.retire(self.newest_ns.saturating_sub(self.slack_ns));
-        if key.is_to_be_visited {
-            self.to_visit.push_back(number);
+    fn retire_next_key(&mut self) {
+        let Some(key_index) = self.retire_queue.pop_front() else { return };
+        let key = &mut self.keys[key_index];
+        key.is_queued = key.retire(self.newest_ns.saturating_sub(self.slack_ns));
+        if key.is_queued {
+            self.retire_queue.push_back(key_index);
         }
     }
 
     /// Returns the keys abandoned since the last call, oldest first.
-    pub fn newly_left(&mut self) -> Vec<LeftKey> {
-        std::mem::take(&mut self.left)
+    pub fn take_abandoned_keys(&mut self) -> Vec<AbandonedKey> {
+        std::mem::take(&mut self.abandoned)
     }
 
     /// Returns the number of values that the checker keeps in memory.
-    pub fn size(&self) -> Size {
-        self.keys.iter().map(Key::size).fold(Size::default(), |sum, size| Size {
-            live: sum.live + size.live,
-            unread: sum.unread + size.unread,
-            retired: sum.retired + size.retired,
+    pub fn size(&self) -> OnlineStateSize {
+        self.keys.iter().map(OnlineKeyState::size).fold(OnlineStateSize::default(), |sum, size| {
+            OnlineStateSize {
+                live: sum.live + size.live,
+                unread: sum.unread + size.unread,
+                retired: sum.retired + size.retired,
+            }
         })
     }
 }
 
 /// The time of the initial write of null, before all operations.
-const ALWAYS: i64 = i64::MIN;
+const INITIAL_NS: i64 = i64::MIN;
 
 /// Converts a timestamp to `i64`, clamped so that it never equals the minimum or maximum sentinel.
-fn finite(time_ns: u64) -> i64 {
+fn clamp_time(time_ns: u64) -> i64 {
     i64::try_from(time_ns).unwrap_or(i64::MAX).min(i64::MAX - 1)
 }
 
-fn place(number: u32) -> Place {
-    Place::from(Some(number))
+fn operation_ref(index: u32) -> RegisterOpRef {
+    RegisterOpRef::from(Some(index))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AbandonedKey as LeftKey, OnlineCompletion as Ended, OnlineRegisterChecker as Online,
+    OnlineRequest as Asked, OnlineStateSize as Size, OnlineValue as Value,
+    OnlineViolation as Violation,
+};

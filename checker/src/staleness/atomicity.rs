@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::gaps::{by_time_known, gaps};
-use super::registers::{ALWAYS, Registers, Value};
-use super::two::{Block, impossible_part};
-use crate::linearizability::Place;
+use super::delta_gamma::{delta_gamma, values_by_known_time};
+use super::registers::{KeyRegisters, TIME_MIN, WrittenValue};
+use super::two_atomicity::{WriteTimes, find_unorderable_writes};
+use crate::linearizability::RegisterOpRef;
 
 /// The k-atomicity of a history: whether reads return the latest value, one of the last two, or
 /// older ones.
@@ -14,105 +14,113 @@ use crate::linearizability::Place;
 /// The k of a history is the largest k of its registers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Atomicity {
+pub enum KAtomicity {
     /// Each read returns the last value: the registers are linearizable.
     One,
     /// Each read returns one of the last two values.
     Two,
     /// In every order of the writes, some read returns an older value. These operations on one
     /// register prove it, and none of the writes is redundant.
-    AtLeastThree(Vec<Place>),
+    AtLeastThree(Vec<RegisterOpRef>),
     /// No k is large enough: this read returned a value that had not been written yet.
-    Never(Place),
+    Never(RegisterOpRef),
 }
 
 /// Work limit for minimising a witness, in blocks examined.
 const BLOCKS_MAX: usize = 20_000_000;
 
 /// Determines the k-atomicity of all registers together, up to k = 3.
-pub fn atomicity(registers: &Registers<'_>) -> Atomicity {
+pub fn atomicity(registers: &KeyRegisters<'_>) -> KAtomicity {
     if let Some(read) = registers.keys.iter().find_map(|register| register.impossible.first()) {
-        return Atomicity::Never(*read);
+        return KAtomicity::Never(*read);
     }
-    let gaps = gaps(registers);
+    let gaps = delta_gamma(registers);
     if gaps.gamma_ns.is_empty() && gaps.lost_writes == 0 {
-        return Atomicity::One;
+        return KAtomicity::One;
     }
     for register in &registers.keys {
-        let values = by_time_known(register);
-        let blocks: Vec<Block> = values.iter().map(Block::of).collect();
-        if let Some(part) = impossible_part(&blocks) {
-            return Atomicity::AtLeastThree(witness(&values, part));
+        let values = values_by_known_time(register);
+        let blocks: Vec<WriteTimes> = values.iter().map(WriteTimes::from_value).collect();
+        if let Some(subset) = find_unorderable_writes(&blocks) {
+            return KAtomicity::AtLeastThree(minimal_witness(&values, subset));
         }
     }
-    Atomicity::Two
+    KAtomicity::Two
 }
 
 /// Shrinks `subset`, which is not 2-atomic, and returns the operations of a minimal counterexample.
-fn witness(values: &[Value], mut part: Vec<usize>) -> Vec<Place> {
-    let is_impossible = |part: &[Value]| {
-        let blocks: Vec<Block> = part.iter().map(Block::of).collect();
-        impossible_part(&blocks).is_some()
+fn minimal_witness(values: &[WrittenValue], mut subset: Vec<usize>) -> Vec<RegisterOpRef> {
+    let violates_2_atomicity = |subset: &[WrittenValue]| {
+        let blocks: Vec<WriteTimes> = subset.iter().map(WriteTimes::from_value).collect();
+        find_unorderable_writes(&blocks).is_some()
     };
     // The search failed at the end of the subset, so its latest values are usually enough.
-    part.sort_unstable();
-    let all: Vec<Value> = part.into_iter().map(|place| values[place]).collect();
+    subset.sort_unstable();
+    let all: Vec<WrittenValue> = subset.into_iter().map(|index| values[index]).collect();
     let mut count = 4;
-    while count < all.len() && !is_impossible(&all[all.len() - count..]) {
+    while count < all.len() && !violates_2_atomicity(&all[all.len() - count..]) {
         count *= 2;
     }
     let latest = &all[all.len().saturating_sub(count)..];
-    let mut smallest = smallest(latest.to_vec(), is_impossible);
-    let mut places = BTreeSet::new();
-    for at in 0..smallest.len() {
-        let whole = smallest[at];
+    let mut minimal = minimise_values(latest.to_vec(), violates_2_atomicity);
+    let mut operations = BTreeSet::new();
+    for at in 0..minimal.len() {
+        let original = minimal[at];
         // Drop unnecessary reads too.
-        let without_last = Value { last_read_ns: ALWAYS, last_read: whole.write, ..whole };
-        let by_write = Value { known_ns: whole.acknowledged_ns, known_by: whole.write, ..whole };
+        let without_last =
+            WrittenValue { last_read_ns: TIME_MIN, last_read: original.write, ..original };
+        let by_write = WrittenValue {
+            known_ns: original.acknowledged_ns,
+            known_by: original.write,
+            ..original
+        };
         for simpler in [without_last, by_write] {
-            let before = smallest[at];
-            smallest[at] = Value {
+            let before = minimal[at];
+            minimal[at] = WrittenValue {
                 last_read_ns: simpler.last_read_ns.min(before.last_read_ns),
-                last_read: if simpler.last_read == whole.write {
-                    whole.write
+                last_read: if simpler.last_read == original.write {
+                    original.write
                 } else {
                     before.last_read
                 },
                 known_ns: simpler.known_ns.max(before.known_ns),
-                known_by: if simpler.known_by == whole.write {
-                    whole.write
+                known_by: if simpler.known_by == original.write {
+                    original.write
                 } else {
                     before.known_by
                 },
                 ..before
             };
-            if !smallest[at].happened() || !is_impossible(&smallest) {
-                smallest[at] = before;
+            if !minimal[at].took_effect() || !violates_2_atomicity(&minimal) {
+                minimal[at] = before;
             }
         }
-        let Value { write, known_by, last_read, .. } = smallest[at];
-        places.extend([write, known_by, last_read]);
+        let WrittenValue { write, known_by, last_read, .. } = minimal[at];
+        operations.extend([write, known_by, last_read]);
     }
-    places.into_iter().collect()
+    operations.into_iter().collect()
 }
 
 /// Removes unnecessary values, in large chunks first as in delta debugging, until none can be
 /// removed or the work limit is reached.
-fn smallest(mut part: Vec<Value>, is_impossible: impl Fn(&[Value]) -> bool) -> Vec<Value> {
-    let mut looked_at = 0;
-    let mut piece = part.len().div_ceil(2);
-    while piece > 0 {
+fn minimise_values(
+    mut subset: Vec<WrittenValue>,
+    violates_2_atomicity: impl Fn(&[WrittenValue]) -> bool,
+) -> Vec<WrittenValue> {
+    let mut n_examined = 0;
+    let mut chunk_len = subset.len().div_ceil(2);
+    while chunk_len > 0 {
         let mut from = 0;
-        while from < part.len() {
-            looked_at += part.len();
-            if looked_at > BLOCKS_MAX {
-                return part;
+        while from < subset.len() {
+            n_examined += subset.len();
+            if n_examined > BLOCKS_MAX {
+                return subset;
             }
-            let to = part.len().min(from + piece);
-            let without = [&part[..from], &part[to..]].concat();
-            if is_impossible(&without) { part = without } else { from = to }
+            let to = subset.len().min(from + chunk_len);
+            let without = [&subset[..from], &subset[to..]].concat();
+            if violates_2_atomicity(&without) { subset = without } else { from = to }
         }
-        piece /= 2;
+        chunk_len /= 2;
     }
-    part
+    subset
 }

@@ -9,14 +9,14 @@
 //! | [`stale_reads`] | reads that certainly missed a newer write, how many writes they missed, and how long after the write (*t-visibility*) |
 //! | [`delta_gamma`] | Δ and Γ: how far operations must be moved or stretched to make the history linearizable |
 //! | [`atomicity`] | *k*-atomicity: the smallest k such that each read returns one of the last k values |
-//! | [`session_breaches`] | violations of session guarantees |
+//! | [`session_violations`] | violations of session guarantees |
 //!
 //! **Indeterminate writes.** One whose value was read took effect, and the first such read bounds
 //! its time. One that was never read may not have taken effect, and is ignored. A linearizable
 //! store therefore has zeros everywhere and k = 1.
 //!
 //! **Values must be unique**, because a read identifies its write by value. Keys with a repeated
-//! value, and objects that are not registers, are skipped and counted ([`Registers::left_out`]).
+//! value, and objects that are not registers, are skipped and counted ([`KeyRegisters::left_out`]).
 //!
 //! A compare-and-set counts as a simultaneous read and write.
 //!
@@ -41,16 +41,24 @@
 //! ```
 
 mod atomicity;
-mod gaps;
+mod delta_gamma;
 mod reads;
 mod registers;
 mod sessions;
 #[cfg(test)]
 mod tests;
-mod two;
+mod two_atomicity;
 
-pub use self::atomicity::{Atomicity, atomicity};
-pub use self::gaps::{Gaps, gaps};
-pub use self::reads::{StaleReads, Visibility, stale_reads};
-pub use self::registers::Registers;
-pub use self::sessions::{SessionBreaches, client_of, session_breaches};
+pub use self::atomicity::{KAtomicity, atomicity};
+pub use self::delta_gamma::{DeltaGamma, delta_gamma};
+pub use self::reads::{StaleReads, VisibilityBucket, stale_reads};
+pub use self::registers::KeyRegisters;
+pub use self::sessions::{SessionViolations, client_of, session_violations};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    DeltaGamma as Gaps, KAtomicity as Atomicity, KeyRegisters as Registers,
+    SessionViolations as SessionBreaches, VisibilityBucket as Visibility, delta_gamma as gaps,
+    session_violations as session_breaches,
+};

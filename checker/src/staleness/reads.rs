@@ -4,7 +4,7 @@
 //! itself acknowledged before the read was invoked. Missing the last acknowledged write is not
 //! enough: with concurrent writers, the observed value may be the newer one.
 
-use super::registers::{ALWAYS, NEVER, Read, Register, Registers, Value};
+use super::registers::{KeyRegister, KeyRegisters, MatchedRead, TIME_MAX, TIME_MIN, WrittenValue};
 use crate::sorting::LightSort as _;
 
 /// Counts of the stale reads in a history and of the writes that they missed.
@@ -19,13 +19,13 @@ pub struct StaleReads {
     pub missed: Vec<u64>,
     /// Histogram of reads by the time since the newest write was acknowledged, shortest first. A
     /// read is left out if that write was concurrent with another, which may be newer.
-    pub visibility: Vec<Visibility>,
+    pub visibility: Vec<VisibilityBucket>,
 }
 
 /// A histogram bucket of reads that began a similar time after a write was acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Visibility {
+pub struct VisibilityBucket {
     /// Lower bound of the time from the acknowledgement to the read's invocation.
     pub from_ns: u64,
     /// Number of reads in the bucket.
@@ -35,7 +35,7 @@ pub struct Visibility {
 }
 
 /// Lower bounds of the buckets of [`StaleReads::visibility`].
-const EDGES_NS: [u64; 14] = [
+const BUCKET_BOUNDS_NS: [u64; 14] = [
     0,
     100_000,
     200_000,
@@ -56,17 +56,19 @@ const EDGES_NS: [u64; 14] = [
 const MISSED_MAX: usize = 100;
 
 /// Counts the stale reads of all registers.
-pub fn stale_reads(registers: &Registers<'_>) -> StaleReads {
+pub fn stale_reads(registers: &KeyRegisters<'_>) -> StaleReads {
     let mut exactly = vec![0; MISSED_MAX + 1];
     let mut all = 0;
-    let mut visibility = EDGES_NS.map(|from_ns| Visibility { from_ns, reads: 0, stale: 0 });
+    let mut visibility =
+        BUCKET_BOUNDS_NS.map(|from_ns| VisibilityBucket { from_ns, reads: 0, stale: 0 });
     for register in &registers.keys {
-        let mut reads: Vec<&Read> = register.reads.iter().filter(|read| read.is_plain).collect();
+        let mut reads: Vec<&MatchedRead> =
+            register.reads.iter().filter(|read| read.is_plain).collect();
         reads.light_sort_by_key(|read| read.invoked_ns);
         all += reads.len() as u64;
-        let acknowledged = acknowledged(register);
-        let stale = stale(register, &reads, &acknowledged, &mut visibility);
-        for missed in missed(register, &acknowledged, &stale) {
+        let acknowledged = acknowledged_writes(register);
+        let stale = find_stale_reads(register, &reads, &acknowledged, &mut visibility);
+        for missed in count_missed_writes(register, &acknowledged, &stale) {
             exactly[missed.min(MISSED_MAX)] += 1;
         }
     }
@@ -81,15 +83,15 @@ pub fn stale_reads(registers: &Registers<'_>) -> StaleReads {
 }
 
 /// Returns the stale reads among `reads`, which are sorted by invocation, and fills `visibility`.
-fn stale(
-    register: &Register,
-    reads: &[&Read],
-    acknowledged: &[Value],
-    visibility: &mut [Visibility],
-) -> Vec<Read> {
-    let alone = alone(register);
+fn find_stale_reads(
+    register: &KeyRegister,
+    reads: &[&MatchedRead],
+    acknowledged: &[WrittenValue],
+    visibility: &mut [VisibilityBucket],
+) -> Vec<MatchedRead> {
+    let solo_writes = non_concurrent_writes(register);
     let mut stale = Vec::new();
-    let mut newest: Option<&Value> = None;
+    let mut newest: Option<&WrittenValue> = None;
     let mut ended = acknowledged.iter().peekable();
     for read in reads {
         while let Some(write) = ended.next_if(|it| it.acknowledged_ns < read.invoked_ns) {
@@ -99,50 +101,54 @@ fn stale(
         let seen = &register.values[read.value as usize];
         let is_stale = seen.acknowledged_ns < newest.begun_ns;
         stale.extend(is_stale.then_some(**read));
-        if alone.binary_search(&newest.begun_ns).is_ok() {
+        if solo_writes.binary_search(&newest.begun_ns).is_ok() {
             let since_ns = read.invoked_ns.abs_diff(newest.acknowledged_ns);
-            let range = EDGES_NS.partition_point(|from_ns| *from_ns <= since_ns) - 1;
-            visibility[range].reads += 1;
-            visibility[range].stale += u64::from(is_stale);
+            let bucket = BUCKET_BOUNDS_NS.partition_point(|from_ns| *from_ns <= since_ns) - 1;
+            visibility[bucket].reads += 1;
+            visibility[bucket].stale += u64::from(is_stale);
         }
     }
     stale
 }
 
 /// Returns the sorted invocation times of the writes that overlap no other write.
-fn alone(register: &Register) -> Vec<i64> {
-    let writes = register.values.iter().skip(1).filter(|value| value.happened());
+fn non_concurrent_writes(register: &KeyRegister) -> Vec<i64> {
+    let writes = register.values.iter().skip(1).filter(|value| value.took_effect());
     // An indeterminate write has no completion time, so use the time when its value was first read.
-    let end = |value: &Value| match value.acknowledged_ns {
-        NEVER => value.known_ns,
+    let end = |value: &WrittenValue| match value.acknowledged_ns {
+        TIME_MAX => value.known_ns,
         acknowledged_ns => acknowledged_ns,
     };
     let mut writes: Vec<(i64, i64)> = writes.map(|value| (value.begun_ns, end(value))).collect();
     writes.sort_unstable();
-    let mut alone = Vec::new();
-    let mut last_end_ns = ALWAYS;
-    for (place, &(begun_ns, end_ns)) in writes.iter().enumerate() {
-        let is_before_next = writes.get(place + 1).is_none_or(|next| end_ns < next.0);
+    let mut starts_ns = Vec::new();
+    let mut last_end_ns = TIME_MIN;
+    for (index, &(begun_ns, end_ns)) in writes.iter().enumerate() {
+        let is_before_next = writes.get(index + 1).is_none_or(|next| end_ns < next.0);
         if last_end_ns < begun_ns && is_before_next {
-            alone.push(begun_ns);
+            starts_ns.push(begun_ns);
         }
         last_end_ns = last_end_ns.max(end_ns);
     }
-    alone
+    starts_ns
 }
 
 /// Returns the acknowledged writes, sorted by acknowledgement time.
-fn acknowledged(register: &Register) -> Vec<Value> {
+fn acknowledged_writes(register: &KeyRegister) -> Vec<WrittenValue> {
     // Skip the initial value, which has no write.
-    let writes = register.values.iter().skip(1).filter(|it| it.acknowledged_ns != NEVER);
-    let mut writes: Vec<Value> = writes.copied().collect();
+    let writes = register.values.iter().skip(1).filter(|it| it.acknowledged_ns != TIME_MAX);
+    let mut writes: Vec<WrittenValue> = writes.copied().collect();
     writes.light_sort_by_key(|write| write.acknowledged_ns);
     writes
 }
 
 /// Returns, for each stale read, how many newer writes were acknowledged before its invocation.
 /// Sweeps over time once, with the invocation times of acknowledged writes in a Fenwick tree.
-fn missed(register: &Register, acknowledged: &[Value], stale: &[Read]) -> Vec<usize> {
+fn count_missed_writes(
+    register: &KeyRegister,
+    acknowledged: &[WrittenValue],
+    stale: &[MatchedRead],
+) -> Vec<usize> {
     if stale.is_empty() {
         return Vec::new();
     }
@@ -150,7 +156,7 @@ fn missed(register: &Register, acknowledged: &[Value], stale: &[Read]) -> Vec<us
     begins.sort_unstable();
     let mut tree = vec![0_usize; begins.len() + 1];
     let mut ended = 0;
-    let count = |read: &Read| {
+    let count = |read: &MatchedRead| {
         while acknowledged.get(ended).is_some_and(|it| it.acknowledged_ns < read.invoked_ns) {
             let mut at = begins.partition_point(|it| *it < acknowledged[ended].begun_ns) + 1;
             while at < tree.len() {

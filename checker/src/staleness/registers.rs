@@ -3,53 +3,53 @@
 use rustc_hash::FxHashMap;
 
 use crate::history::History;
-use crate::history::operation::{Function, Outcome};
+use crate::history::operation::{OpFunction, Outcome};
 use crate::history::values::ValueId;
-use crate::linearizability::{Meaning, Place};
+use crate::linearizability::{RegisterEffect, RegisterOpRef};
 
 /// Sentinel time that precedes every event.
-pub(super) const ALWAYS: i64 = i64::MIN;
+pub(super) const TIME_MIN: i64 = i64::MIN;
 /// Sentinel time that follows every event.
-pub(super) const NEVER: i64 = i64::MAX;
+pub(super) const TIME_MAX: i64 = i64::MAX;
 
 /// The per-key registers of a history, for keys whose written values are unique.
 #[derive(Debug)]
-pub struct Registers<'a> {
+pub struct KeyRegisters<'a> {
     pub(super) history: &'a History,
-    pub(super) keys: Vec<Register>,
+    pub(super) keys: Vec<KeyRegister>,
     left_out: u64,
 }
 
 /// The writes and reads of one key.
 #[derive(Debug, Default)]
-pub(super) struct Register {
+pub(super) struct KeyRegister {
     /// The written values, preceded by the initial value.
-    pub(super) values: Vec<Value>,
+    pub(super) values: Vec<WrittenValue>,
     /// Successful reads of written values, in history order.
-    pub(super) reads: Vec<Read>,
+    pub(super) reads: Vec<MatchedRead>,
     /// Reads of a value that was never written, or whose write was invoked after the read returned.
-    pub(super) impossible: Vec<Place>,
+    pub(super) impossible: Vec<RegisterOpRef>,
 }
 
 /// A register value with the times of its write, its first observation and its last read.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Value {
-    pub(super) write: Place,
+pub(super) struct WrittenValue {
+    pub(super) write: RegisterOpRef,
     pub(super) begun_ns: i64,
     /// Completion time of the write, or `TIME_MAX` if it was not acknowledged.
     pub(super) acknowledged_ns: i64,
     /// Earliest completion of the write or of a read of this value.
     pub(super) known_ns: i64,
-    pub(super) known_by: Place,
+    pub(super) known_by: RegisterOpRef,
     /// Latest invocation of a read of this value.
     pub(super) last_read_ns: i64,
-    pub(super) last_read: Place,
+    pub(super) last_read: RegisterOpRef,
 }
 
 /// A read that observed a written value or the initial value.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Read {
-    pub(super) place: u32,
+pub(super) struct MatchedRead {
+    pub(super) operation: u32,
     /// Index of the observed value in [`KeyRegister::values`].
     pub(super) value: u32,
     pub(super) invoked_ns: i64,
@@ -58,48 +58,48 @@ pub(super) struct Read {
     pub(super) is_plain: bool,
 }
 
-impl Value {
-    fn new(write: Place, begun_ns: i64, acknowledged_ns: i64) -> Value {
-        Value {
+impl WrittenValue {
+    fn new(write: RegisterOpRef, begun_ns: i64, acknowledged_ns: i64) -> WrittenValue {
+        WrittenValue {
             write,
             begun_ns,
             acknowledged_ns,
             known_ns: acknowledged_ns,
             known_by: write,
-            last_read_ns: ALWAYS,
+            last_read_ns: TIME_MIN,
             last_read: write,
         }
     }
 
     /// Returns whether the write certainly took effect.
-    pub(super) fn happened(&self) -> bool {
-        self.known_ns != NEVER
+    pub(super) fn took_effect(&self) -> bool {
+        self.known_ns != TIME_MAX
     }
 
-    fn add(&mut self, read: &Read) {
-        let place = Place::from(Some(read.place));
+    fn record_read(&mut self, read: &MatchedRead) {
+        let index = RegisterOpRef::from(Some(read.operation));
         if read.returned_ns < self.known_ns {
-            (self.known_ns, self.known_by) = (read.returned_ns, place);
+            (self.known_ns, self.known_by) = (read.returned_ns, index);
         }
         if read.invoked_ns > self.last_read_ns {
-            (self.last_read_ns, self.last_read) = (read.invoked_ns, place);
+            (self.last_read_ns, self.last_read) = (read.invoked_ns, index);
         }
     }
 }
 
-impl<'a> Registers<'a> {
+impl<'a> KeyRegisters<'a> {
     /// Groups the operations of `history` by key and matches each read with its write.
-    pub fn of(history: &'a History) -> Registers<'a> {
-        let mut places = vec![Vec::new(); history.keys.len() + 1];
-        for (place, operation) in (0..).zip(&history.operations) {
-            places[operation.key.map_or(0, |key| key.index() + 1)].push(place);
+    pub fn new(history: &'a History) -> KeyRegisters<'a> {
+        let mut indices = vec![Vec::new(); history.keys.len() + 1];
+        for (index, operation) in (0..).zip(&history.operations) {
+            indices[operation.key.map_or(0, |key| key.index() + 1)].push(index);
         }
-        places.retain(|places: &Vec<u32>| !places.is_empty());
-        let mut registers = Registers { history, keys: Vec::new(), left_out: 0 };
-        for places in &places {
-            match Builder::new(history).build(places) {
+        indices.retain(|indices: &Vec<u32>| !indices.is_empty());
+        let mut registers = KeyRegisters { history, keys: Vec::new(), left_out: 0 };
+        for indices in &indices {
+            match KeyRegisterBuilder::new(history).build(indices) {
                 Some(register) => registers.keys.push(register),
-                None => registers.left_out += places.len() as u64,
+                None => registers.left_out += indices.len() as u64,
             }
         }
         registers
@@ -118,38 +118,38 @@ impl<'a> Registers<'a> {
     }
 }
 
-struct Builder<'a> {
+struct KeyRegisterBuilder<'a> {
     history: &'a History,
     clock_error_ns: i64,
-    register: Register,
+    register: KeyRegister,
     /// Index of each value in `register.values`.
     by_value: FxHashMap<ValueId, u32>,
 }
 
-impl<'a> Builder<'a> {
-    fn new(history: &'a History) -> Builder<'a> {
-        let initial = Value::new(Place::INITIAL, ALWAYS, ALWAYS);
-        Builder {
+impl<'a> KeyRegisterBuilder<'a> {
+    fn new(history: &'a History) -> KeyRegisterBuilder<'a> {
+        let initial = WrittenValue::new(RegisterOpRef::INITIAL, TIME_MIN, TIME_MIN);
+        KeyRegisterBuilder {
             history,
-            clock_error_ns: finite(history.clock_error_ns()),
-            register: Register { values: vec![initial], ..Register::default() },
+            clock_error_ns: clamp_time(history.clock_error_ns()),
+            register: KeyRegister { values: vec![initial], ..KeyRegister::default() },
             by_value: FxHashMap::from_iter([(ValueId::NULL, 0)]),
         }
     }
 
     /// Builds the register from the operations at `indices`. Returns `None` if a value is written
     /// twice or an operation is not a register operation.
-    fn build(mut self, places: &[u32]) -> Option<Register> {
-        for &place in places {
-            let meaning = self.meaning(place);
-            if meaning == Meaning::Foreign {
+    fn build(mut self, indices: &[u32]) -> Option<KeyRegister> {
+        for &index in indices {
+            let meaning = self.register_operation(index);
+            if meaning == RegisterEffect::Unsupported {
                 return None;
             }
             if let Some(value) = meaning.written() {
                 let at = u32::try_from(self.register.values.len()).ok()?;
-                let (begun_ns, acknowledged_ns) = self.times(place);
-                let write = Place::from(Some(place));
-                self.register.values.push(Value::new(write, begun_ns, acknowledged_ns));
+                let (begun_ns, acknowledged_ns) = self.interval_ns(index);
+                let write = RegisterOpRef::from(Some(index));
+                self.register.values.push(WrittenValue::new(write, begun_ns, acknowledged_ns));
                 if self.by_value.insert(value, at).is_some() {
                     return None;
                 }
@@ -158,48 +158,49 @@ impl<'a> Builder<'a> {
         // An indeterminate compare-and-set counts as a read only if it took effect, which a read of
         // its new value proves.
         let is_certain =
-            |place: &&u32| self.history.operations[**place as usize].outcome != Outcome::Unknown;
+            |index: &&u32| self.history.operations[**index as usize].outcome != Outcome::Unknown;
         let (certain, unknown): (Vec<u32>, Vec<u32>) =
-            places.iter().partition(|place| is_certain(place));
-        certain.iter().for_each(|&place| self.add_read(place));
-        for place in unknown {
-            let written = self.meaning(place).written().and_then(|it| self.by_value.get(&it));
-            if written.is_some_and(|&at| self.register.values[at as usize].happened()) {
-                self.add_read(place);
+            indices.iter().partition(|index| is_certain(index));
+        certain.iter().for_each(|&index| self.add_read(index));
+        for index in unknown {
+            let written =
+                self.register_operation(index).written().and_then(|it| self.by_value.get(&it));
+            if written.is_some_and(|&at| self.register.values[at as usize].took_effect()) {
+                self.add_read(index);
             }
         }
         Some(self.register)
     }
 
-    fn meaning(&self, place: u32) -> Meaning {
-        Meaning::of(self.history, &self.history.operations[place as usize])
+    fn register_operation(&self, index: u32) -> RegisterEffect {
+        RegisterEffect::from_operation(self.history, &self.history.operations[index as usize])
     }
 
-    fn times(&self, place: u32) -> (i64, i64) {
-        let operation = &self.history.operations[place as usize];
-        let returned_ns = operation.returned_ns().map_or(NEVER, |returned_ns| {
-            finite(returned_ns).saturating_add(self.clock_error_ns).min(NEVER - 1)
+    fn interval_ns(&self, index: u32) -> (i64, i64) {
+        let operation = &self.history.operations[index as usize];
+        let returned_ns = operation.returned_ns().map_or(TIME_MAX, |returned_ns| {
+            clamp_time(returned_ns).saturating_add(self.clock_error_ns).min(TIME_MAX - 1)
         });
-        (finite(operation.invoked_ns), returned_ns)
+        (clamp_time(operation.invoked_ns), returned_ns)
     }
 
-    fn add_read(&mut self, place: u32) {
-        let Some(seen) = self.meaning(place).found() else { return };
-        let (invoked_ns, returned_ns) = self.times(place);
+    fn add_read(&mut self, index: u32) {
+        let Some(seen) = self.register_operation(index).observed() else { return };
+        let (invoked_ns, returned_ns) = self.interval_ns(index);
         let at = self.by_value.get(&seen).copied();
         let Some(value) =
             at.filter(|&at| self.register.values[at as usize].begun_ns <= returned_ns)
         else {
-            return self.register.impossible.push(Place::from(Some(place)));
+            return self.register.impossible.push(RegisterOpRef::from(Some(index)));
         };
-        let is_plain = self.history.operations[place as usize].f == Function::Read;
-        let read = Read { place, value, invoked_ns, returned_ns, is_plain };
-        self.register.values[value as usize].add(&read);
+        let is_plain = self.history.operations[index as usize].f == OpFunction::Read;
+        let read = MatchedRead { operation: index, value, invoked_ns, returned_ns, is_plain };
+        self.register.values[value as usize].record_read(&read);
         self.register.reads.push(read);
     }
 }
 
 /// Converts a time to `i64`, clamped below the sentinel `TIME_MAX`.
-fn finite(time_ns: u64) -> i64 {
-    i64::try_from(time_ns).unwrap_or(NEVER).min(NEVER - 1)
+fn clamp_time(time_ns: u64) -> i64 {
+    i64::try_from(time_ns).unwrap_or(TIME_MAX).min(TIME_MAX - 1)
 }

@@ -19,15 +19,15 @@ use std::cell::OnceCell;
 use rustc_hash::FxHashMap;
 use serde_json::Value as Json;
 
-use super::registers::{NEVER, Read, Register, Registers, Value};
+use super::registers::{KeyRegister, KeyRegisters, MatchedRead, TIME_MAX, WrittenValue};
 use crate::history::History;
-use crate::history::operation::Function;
+use crate::history::operation::OpFunction;
 use crate::sorting::LightSort as _;
 
 /// Number of reads that violated each session guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct SessionBreaches {
+pub struct SessionViolations {
     /// Reads that missed an earlier write of the same client.
     pub read_your_writes: u64,
     /// Reads that returned an older value than the same client had already read.
@@ -39,68 +39,82 @@ pub struct SessionBreaches {
 }
 
 /// Returns a function that maps a process id to its client. In Squall's histories the header's
-/// `seats` is the number of clients, and a client's next process id is process + `seats`. In other
+/// `n_clients` is the number of clients, and a client's next process id is process + `n_clients`. In other
 /// histories each process is a client.
 pub fn client_of(history: &History) -> impl Fn(u64) -> u64 {
     let header = history.header.as_ref();
-    let seats = header.and_then(|header| header.extra.get("seats")).and_then(Json::as_u64);
-    let seats = seats.filter(|seats| *seats > 0);
-    move |process| seats.map_or(process, |seats| process % seats)
+    let n_clients = header.and_then(|header| header.extra.get("seats")).and_then(Json::as_u64);
+    let n_clients = n_clients.filter(|n_clients| *n_clients > 0);
+    move |process| n_clients.map_or(process, |n_clients| process % n_clients)
 }
 
 /// Counts the violations in all registers. `client_of` maps a process id to its client.
-pub fn session_breaches(
-    registers: &Registers<'_>,
+pub fn session_violations(
+    registers: &KeyRegisters<'_>,
     client_of: impl Fn(u64) -> u64,
-) -> SessionBreaches {
-    let mut breaches = SessionBreaches::default();
-    let client = |place: usize| client_of(registers.history.operations[place].process);
+) -> SessionViolations {
+    let mut violations = SessionViolations::default();
+    let client = |index: usize| client_of(registers.history.operations[index].process);
     for register in &registers.keys {
         let writers: Vec<Option<u64>> =
             register.values.iter().map(|value| value.write.operation().map(&client)).collect();
-        let mut steps = steps(registers.history, register, &client, &writers);
-        steps.light_sort_by_key(|step| (step.client, step.time_ns, step.is_learned));
+        let mut steps = session_events(registers.history, register, &client, &writers);
+        steps.light_sort_by_key(|step| (step.client, step.time_ns, step.is_completion));
         // Computed lazily: only a session that violates monotonic reads needs the first reads.
         let readers = OnceCell::new();
         for session in steps.chunk_by(|one, other| one.client == other.client) {
-            let session = Session { register, writers: &writers, steps: session };
-            session.count(&mut breaches, || readers.get_or_init(|| first_reads(register, &client)));
+            let session = RegisterSession { register, writers: &writers, steps: session };
+            session.count_violations(&mut violations, || {
+                readers.get_or_init(|| first_reads(register, &client))
+            });
         }
     }
-    breaches
+    violations
 }
 
 /// A read invocation, read completion or write acknowledgement in a client's session.
-struct Step {
+struct SessionEvent {
     client: u64,
     time_ns: i64,
     /// True for a completion, after which the client knows `value`; false for a read's invocation.
-    is_learned: bool,
-    is_own: bool,
+    is_completion: bool,
+    is_write: bool,
     value: u32,
 }
 
-fn steps(
+fn session_events(
     history: &History,
-    register: &Register,
+    register: &KeyRegister,
     client: &impl Fn(usize) -> u64,
     writers: &[Option<u64>],
-) -> Vec<Step> {
+) -> Vec<SessionEvent> {
     let mut steps = Vec::new();
     for (value, written) in (0..).zip(&register.values) {
-        let is_write = written.write.operation().is_some_and(|place| {
-            matches!(history.operations[place].f, Function::Write | Function::Cas)
+        let is_write = written.write.operation().is_some_and(|index| {
+            matches!(history.operations[index].f, OpFunction::Write | OpFunction::Cas)
         });
         let Some(client) = writers[value as usize].filter(|_| is_write) else { continue };
-        if written.acknowledged_ns != NEVER {
+        if written.acknowledged_ns != TIME_MAX {
             let time_ns = written.acknowledged_ns;
-            steps.push(Step { client, time_ns, is_learned: true, is_own: true, value });
+            steps.push(SessionEvent {
+                client,
+                time_ns,
+                is_completion: true,
+                is_write: true,
+                value,
+            });
         }
     }
     for read in register.reads.iter().filter(|read| read.is_plain) {
-        let Read { place, value, invoked_ns, returned_ns, .. } = *read;
-        let client = client(place as usize);
-        let step = |time_ns, is_learned| Step { client, time_ns, is_learned, is_own: false, value };
+        let MatchedRead { operation: index, value, invoked_ns, returned_ns, .. } = *read;
+        let client = client(index as usize);
+        let step = |time_ns, is_learned| SessionEvent {
+            client,
+            time_ns,
+            is_completion: is_learned,
+            is_write: false,
+            value,
+        };
         steps.extend([step(invoked_ns, false), step(returned_ns, true)]);
     }
     steps
@@ -109,10 +123,10 @@ fn steps(
 /// For each value, the completion time of each client's first read of it.
 type FirstReads = FxHashMap<u32, Vec<(u64, i64)>>;
 
-fn first_reads(register: &Register, client: &impl Fn(usize) -> u64) -> FirstReads {
+fn first_reads(register: &KeyRegister, client: &impl Fn(usize) -> u64) -> FirstReads {
     let mut first: FxHashMap<(u32, u64), i64> = FxHashMap::default();
     for read in &register.reads {
-        let at = first.entry((read.value, client(read.place as usize))).or_insert(NEVER);
+        let at = first.entry((read.value, client(read.operation as usize))).or_insert(TIME_MAX);
         *at = read.returned_ns.min(*at);
     }
     let mut by_value = FirstReads::default();
@@ -123,41 +137,49 @@ fn first_reads(register: &Register, client: &impl Fn(usize) -> u64) -> FirstRead
 }
 
 /// One client's events on one register, in time order.
-struct Session<'a> {
-    register: &'a Register,
+struct RegisterSession<'a> {
+    register: &'a KeyRegister,
     writers: &'a [Option<u64>],
-    steps: &'a [Step],
+    steps: &'a [SessionEvent],
 }
 
-impl Session<'_> {
-    fn count<'r>(&self, breaches: &mut SessionBreaches, readers: impl Fn() -> &'r FirstReads) {
+impl RegisterSession<'_> {
+    fn count_violations<'r>(
+        &self,
+        violations: &mut SessionViolations,
+        readers: impl Fn() -> &'r FirstReads,
+    ) {
         let (mut written, mut seen) = (None, None);
         let mut went_back = false;
         for step in self.steps {
             let value = &self.register.values[step.value as usize];
-            if step.is_learned {
-                let newest = if step.is_own { &mut written } else { &mut seen };
+            if step.is_completion {
+                let newest = if step.is_write { &mut written } else { &mut seen };
                 *newest = (*newest).max(Some(value.begun_ns));
                 continue;
             }
             let is_older = |newest: Option<i64>| newest.is_some_and(|it| value.known_ns < it);
-            breaches.read_your_writes += u64::from(is_older(written));
-            breaches.monotonic_reads += u64::from(is_older(seen));
+            violations.read_your_writes += u64::from(is_older(written));
+            violations.monotonic_reads += u64::from(is_older(seen));
             went_back |= is_older(seen);
         }
         // The other two guarantees can only be violated in a session that violates monotonic reads.
         if went_back {
-            self.count_by_writer(breaches, readers());
+            self.count_write_order_violations(violations, readers());
         }
     }
 
-    fn count_by_writer(&self, breaches: &mut SessionBreaches, readers: &FirstReads) {
+    fn count_write_order_violations(
+        &self,
+        violations: &mut SessionViolations,
+        readers: &FirstReads,
+    ) {
         // For each writer, the invocation time of its newest write that this client has read.
         let mut seen: FxHashMap<u64, i64> = FxHashMap::default();
-        for step in self.steps.iter().filter(|step| !step.is_own) {
-            let value: &Value = &self.register.values[step.value as usize];
+        for step in self.steps.iter().filter(|step| !step.is_write) {
+            let value: &WrittenValue = &self.register.values[step.value as usize];
             let writer = self.writers[step.value as usize];
-            if step.is_learned {
+            if step.is_completion {
                 if let Some(writer) = writer {
                     let newest = seen.entry(writer).or_insert(value.begun_ns);
                     *newest = value.begun_ns.max(*newest);
@@ -166,13 +188,14 @@ impl Session<'_> {
             }
             let newest = |writer: u64| seen.get(&writer).copied();
             let by_same = writer.and_then(newest).is_some_and(|it| value.known_ns < it);
-            breaches.monotonic_writes += u64::from(by_same);
-            let was_answered = |(reader, read_ns): &(u64, i64)| {
+            violations.monotonic_writes += u64::from(by_same);
+            let wrote_after_read = |(reader, read_ns): &(u64, i64)| {
                 newest(*reader).is_some_and(|begun_ns| *read_ns < begun_ns)
             };
-            let answered =
-                readers.get(&step.value).is_some_and(|readers| readers.iter().any(was_answered));
-            breaches.writes_follow_reads += u64::from(answered);
+            let has_seen_successor = readers
+                .get(&step.value)
+                .is_some_and(|readers| readers.iter().any(wrote_after_read));
+            violations.writes_follow_reads += u64::from(has_seen_successor);
         }
     }
 }

@@ -15,64 +15,74 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::breaches::Breaches;
-use super::event::{Function, Name, Outcome, Settings, Version, What};
-use super::scene::{Scene, Sight};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{
+    InternedName, QuorumEventKind, QuorumFunction, QuorumOutcome, QuorumTraceSettings, TraceVersion,
+};
+use super::violations::QuorumViolations;
 use crate::sorting::LightSort as _;
 
 /// A time, the highest version acknowledged up to that time, and the acknowledging event.
-type Newest<'a> = (u64, &'a Version, Sight<'a>);
+type HighestAcknowledged<'a> = (u64, &'a TraceVersion, QuorumEventRef<'a>);
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    if !do_clocks_agree(scene) {
-        return breaches;
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    if !clocks_agree(context) {
+        return violations;
     }
-    let acknowledged = acknowledged(scene);
-    for sight in scene.sights() {
-        let What::Assign { key, version, begun_ns: Some(begun_ns), .. } = &sight.event.what else {
+    let acknowledged = acknowledged_versions(context);
+    for event_ref in context.events() {
+        let QuorumEventKind::Assign { key, version, begun_ns: Some(begun_ns), .. } =
+            &event_ref.event.kind
+        else {
             continue;
         };
-        let Some(known) = acknowledged.get(key).filter(|_| is_promised(sight.settings())) else {
+        let Some(known) = acknowledged.get(key).filter(|_| rule_applies(event_ref.settings()))
+        else {
             continue;
         };
         let n_before = known.partition_point(|(time_ns, ..)| time_ns < begun_ns);
         let newest = n_before.checked_sub(1).map(|last| known[last]);
-        if let Some((_, newer, answer)) = newest.filter(|(_, newer, _)| *newer >= version) {
-            breaches.add(sight, move || {
+        if let Some((_, newer, response)) = newest.filter(|(_, newer, _)| *newer >= version) {
+            violations.add(event_ref, move || {
                 let message = format!(
                     "a put of key `{key}` was assigned version {version}, although version \
                      {newer} had already been acknowledged before the put began"
                 );
-                (message, vec![scene.tell(answer), scene.tell(sight)])
+                (
+                    message,
+                    vec![context.format_evidence(response), context.format_evidence(event_ref)],
+                )
             });
         }
     }
-    breaches
+    violations
 }
 
 /// Returns whether new versions exceed those on a majority that intersects every write quorum.
-fn is_promised(settings: &Settings) -> bool {
+fn rule_applies(settings: &QuorumTraceSettings) -> bool {
     settings.counts_on && settings.w.saturating_add(settings.n / 2 + 1) > settings.n
 }
 
 /// Returns each key's successful puts in time order, with the running maximum of their versions.
-fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<Newest<'a>>> {
-    let mut puts: BTreeMap<&Name, Vec<Newest<'a>>> = BTreeMap::new();
-    for sight in scene.sights().filter(|sight| is_promised(sight.settings())) {
-        if let What::Done(done) = &sight.event.what
-            && (done.f, done.outcome) == (Function::Put, Outcome::Ok)
+fn acknowledged_versions<'a>(
+    context: &QuorumTraceContext<'a>,
+) -> BTreeMap<&'a InternedName, Vec<HighestAcknowledged<'a>>> {
+    let mut puts: BTreeMap<&InternedName, Vec<HighestAcknowledged<'a>>> = BTreeMap::new();
+    for event_ref in context.events().filter(|event_ref| rule_applies(event_ref.settings())) {
+        if let QuorumEventKind::Done(done) = &event_ref.event.kind
+            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOutcome::Ok)
             && let Some(version) = &done.version
         {
-            puts.entry(&done.key).or_default().push((sight.event.mono_ns, version, sight));
+            puts.entry(&done.key).or_default().push((event_ref.event.mono_ns, version, event_ref));
         }
     }
     for puts in puts.values_mut() {
         puts.light_sort_by_key(|(time_ns, ..)| *time_ns);
-        for place in 1..puts.len() {
-            let (_, before, at) = puts[place - 1];
-            if puts[place].1 < before {
-                (puts[place].1, puts[place].2) = (before, at);
+        for index in 1..puts.len() {
+            let (_, before, at) = puts[index - 1];
+            if puts[index].1 < before {
+                (puts[index].1, puts[index].2) = (before, at);
             }
         }
     }
@@ -80,17 +90,17 @@ fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<Newest<'a>>> {
 }
 
 /// Returns false if, by the clocks, a replica held a version before it was created.
-fn do_clocks_agree(scene: &Scene<'_>) -> bool {
+fn clocks_agree(context: &QuorumTraceContext<'_>) -> bool {
     // Never iterated, so the hash order cannot affect the result.
-    let mut made_ns: FxHashMap<(&Name, &Version), u64> = FxHashMap::default();
-    for sight in scene.sights() {
-        if let What::Assign { key, version, .. } = &sight.event.what {
-            made_ns.entry((key, version)).or_insert(sight.event.mono_ns);
+    let mut made_ns: FxHashMap<(&InternedName, &TraceVersion), u64> = FxHashMap::default();
+    for event_ref in context.events() {
+        if let QuorumEventKind::Assign { key, version, .. } = &event_ref.event.kind {
+            made_ns.entry((key, version)).or_insert(event_ref.event.mono_ns);
         }
     }
-    scene.sights().all(|sight| match &sight.event.what {
-        What::Put { key, version, .. } => {
-            made_ns.get(&(key, version)).is_none_or(|made_ns| *made_ns <= sight.event.mono_ns)
+    context.events().all(|event_ref| match &event_ref.event.kind {
+        QuorumEventKind::Put { key, version, .. } => {
+            made_ns.get(&(key, version)).is_none_or(|made_ns| *made_ns <= event_ref.event.mono_ns)
         }
         _ => true,
     })

@@ -6,82 +6,86 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::breaches::Breaches;
-use super::event::{Done, Event, Function, Name, Outcome, Settings, Version, What};
-use super::scene::{Scene, Sight};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    QuorumTraceEvent, QuorumTraceSettings, TraceVersion,
+};
+use super::violations::QuorumViolations;
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    for sight in scene.sights() {
-        if let What::Done(done) = &sight.event.what
-            && (done.f, done.outcome) == (Function::Put, Outcome::Ok)
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    for event_ref in context.events() {
+        if let QuorumEventKind::Done(done) = &event_ref.event.kind
+            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOutcome::Ok)
         {
-            check_put(scene, sight, done, &mut breaches);
+            check_put(context, event_ref, done, &mut violations);
         }
     }
-    check_homes(scene, &mut breaches);
-    breaches
+    check_replica_count(context, &mut violations);
+    violations
 }
 
 fn check_put<'a>(
-    scene: &'a Scene<'a>,
-    sight: Sight<'a>,
-    done: &'a Done,
-    breaches: &mut Breaches<'a>,
+    context: &'a QuorumTraceContext<'a>,
+    event_ref: QuorumEventRef<'a>,
+    done: &'a QuorumCompletion,
+    violations: &mut QuorumViolations<'a>,
 ) {
-    let w = sight.settings().w;
+    let w = event_ref.settings().w;
     let Some(version) = &done.version else {
-        breaches.add(sight, move || {
+        violations.add(event_ref, move || {
             let message = format!("a put of key `{}` was acknowledged without a version", done.key);
-            (message, vec![scene.tell(sight)])
+            (message, vec![context.format_evidence(event_ref)])
         });
         return;
     };
-    let n_durable = durable_acks(scene, sight, done, version).len() as u64;
+    let n_durable = durable_acks(context, event_ref, done, version).len() as u64;
     if n_durable < w {
-        breaches.add(sight, move || {
+        violations.add(event_ref, move || {
             let message = format!(
                 "a put of key `{}` succeeded with W={w}, but version {version} was durable on \
                  only {n_durable} of the replicas that acknowledged it",
                 done.key
             );
-            (message, unbacked(scene, sight, done, version))
+            (message, describe_non_durable_acks(context, event_ref, done, version))
         });
     }
 }
 
 /// Returns the acknowledging members that durably held `version`, or a newer one, at `response`.
 pub(super) fn durable_acks<'a>(
-    scene: &Scene<'_>,
-    at: Sight<'a>,
-    done: &'a Done,
-    version: &Version,
-) -> BTreeSet<&'a Name> {
-    let Settings { members, .. } = at.settings();
-    let is_backed = |node: &Name| {
-        members.contains(node) && scene.holdings.holds(node, &done.key, version, at.event.lamport)
+    context: &QuorumTraceContext<'_>,
+    response: QuorumEventRef<'a>,
+    done: &'a QuorumCompletion,
+    version: &TraceVersion,
+) -> BTreeSet<&'a InternedName> {
+    let QuorumTraceSettings { members, .. } = response.settings();
+    let is_backed = |node: &InternedName| {
+        members.contains(node)
+            && context.holdings.held_at_least(node, &done.key, version, response.event.lamport)
     };
     done.acks.iter().filter(|node| is_backed(node)).collect()
 }
 
 /// Returns evidence lines for the response and for each acknowledgement that was not durable.
-pub(super) fn unbacked(
-    scene: &Scene<'_>,
-    at: Sight<'_>,
-    done: &Done,
-    version: &Version,
+pub(super) fn describe_non_durable_acks(
+    context: &QuorumTraceContext<'_>,
+    response: QuorumEventRef<'_>,
+    done: &QuorumCompletion,
+    version: &TraceVersion,
 ) -> Vec<String> {
-    let backed = durable_acks(scene, at, done, version);
+    let backed = durable_acks(context, response, done, version);
     let without = done.acks.iter().filter(|node| !backed.contains(node)).collect::<BTreeSet<_>>();
-    let mut lines = vec![scene.tell(at)];
+    let mut lines = vec![context.format_evidence(response)];
     for node in without {
-        let trace = scene.traces().find(|trace| trace.node == *node);
-        let is_late = |event: &&Event| matches!(&event.what, What::Put { key, version: held, .. } if *key == done.key && held >= version);
+        let trace = context.traces().find(|trace| trace.node == *node);
+        let is_late = |event: &&QuorumTraceEvent| matches!(&event.kind, QuorumEventKind::Put { key, version: held, .. } if *key == done.key && held >= version);
         let late = trace.and_then(|trace| {
-            trace.events.iter().find(is_late).map(|event| Sight { trace, event })
+            trace.events.iter().find(is_late).map(|event| QuorumEventRef { trace, event })
         });
         lines.push(match late {
-            Some(late) => format!("durable too late: {}", scene.tell(late)),
+            Some(late) => format!("durable too late: {}", context.format_evidence(late)),
             None => format!(
                 "the trace of {node} never shows this version or a newer one becoming durable"
             ),
@@ -91,34 +95,40 @@ pub(super) fn unbacked(
 }
 
 /// Checks that at most N nodes hold each key. Membership is fixed, so replicas never move.
-fn check_homes<'a>(scene: &'a Scene<'a>, breaches: &mut Breaches<'a>) {
-    let n = scene
+fn check_replica_count<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    violations: &mut QuorumViolations<'a>,
+) {
+    let n = context
         .traces()
-        .flat_map(|trace| &trace.lives)
+        .flat_map(|trace| &trace.incarnations)
         .map(|life| life.settings.n)
         .max()
         .unwrap_or(0);
-    let mut holders: BTreeMap<&str, Vec<Sight<'a>>> = BTreeMap::new();
-    for sight in scene.sights() {
-        let What::Put { key, .. } = &sight.event.what else { continue };
+    let mut holders: BTreeMap<&str, Vec<QuorumEventRef<'a>>> = BTreeMap::new();
+    for event_ref in context.events() {
+        let QuorumEventKind::Put { key, .. } = &event_ref.event.kind else { continue };
         let holders = holders.entry(key).or_default();
         // Events are grouped by node, so only the last holder can be a duplicate.
-        if holders.last().is_none_or(|last| last.trace.node != sight.trace.node) {
-            holders.push(sight);
+        if holders.last().is_none_or(|last| last.trace.node != event_ref.trace.node) {
+            holders.push(event_ref);
         }
     }
     for (key, holders) in holders {
-        let Some(last) = holders.iter().max_by_key(|sight| sight.event.mono_ns) else {
+        let Some(last) = holders.iter().max_by_key(|event_ref| event_ref.event.mono_ns) else {
             continue;
         };
         if holders.len() as u64 > n {
-            breaches.add(*last, move || {
+            violations.add(*last, move || {
                 let message = format!(
                     "key `{key}` is stored on {} nodes, but should be on only its N={n} home \
                      replicas",
                     holders.len()
                 );
-                (message, holders.iter().map(|sight| scene.tell(*sight)).collect())
+                (
+                    message,
+                    holders.iter().map(|event_ref| context.format_evidence(*event_ref)).collect(),
+                )
             });
         }
     }

@@ -8,10 +8,10 @@
 
 use std::collections::BTreeMap;
 
-use super::Conditions;
-use super::breaches::Breaches;
-use super::event::{Name, Version, What};
-use super::scene::{Scene, Sight};
+use super::TraceConditions;
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{InternedName, QuorumEventKind, TraceVersion};
+use super::violations::QuorumViolations;
 
 /// Anti-entropy rounds allowed for convergence. An update may need one round per hop, and N is at
 /// most about five.
@@ -22,14 +22,17 @@ const GRACE_NS: u64 = 2_000_000_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>, conditions: &Conditions) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    let Some(due_ns) = quiet_from(scene, conditions) else {
-        return breaches;
+pub(super) fn check<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    conditions: &TraceConditions,
+) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    let Some(due_ns) = write_cutoff_ns(context, conditions) else {
+        return violations;
     };
-    for (key, holders) in holders(scene) {
+    for (key, holders) in final_versions(context) {
         let newest_of_all = holders.values().map(|held| held.newest).max();
-        let is_quiet = holders.values().all(|held| held.first_told.event.mono_ns <= due_ns);
+        let is_quiet = holders.values().all(|held| held.first_put.event.mono_ns <= due_ns);
         let Some(newest) = newest_of_all.filter(|_| is_quiet) else {
             continue;
         };
@@ -37,36 +40,45 @@ pub(super) fn check<'a>(scene: &'a Scene<'a>, conditions: &Conditions) -> Breach
         let ahead = holders.values().find(|held| held.newest == newest);
         if let (Some(behind), Some(ahead)) = (behind, ahead) {
             let (behind, ahead) = (*behind, *ahead);
-            breaches.add(behind.first_told, move || {
-                let node = &behind.first_told.trace.node;
+            violations.add(behind.first_put, move || {
+                let node = &behind.first_put.trace.node;
                 let message = format!(
                     "replicas did not converge: after a long period without writes or partitions, \
                      {node} still holds version {} of key `{key}`, while other replicas hold \
                      {newest}",
                     behind.newest
                 );
-                (message, vec![scene.tell(ahead.first_told), scene.tell(behind.first_told)])
+                (
+                    message,
+                    vec![
+                        context.format_evidence(ahead.first_put),
+                        context.format_evidence(behind.first_put),
+                    ],
+                )
             });
         }
     }
-    breaches
+    violations
 }
 
 /// The newest version of a key on one replica, and the event that first stored it.
 #[derive(Clone, Copy)]
-struct Held<'a> {
-    newest: &'a Version,
-    first_told: Sight<'a>,
+struct FinalVersion<'a> {
+    newest: &'a TraceVersion,
+    first_put: QuorumEventRef<'a>,
 }
 
-fn holders<'a>(scene: &'a Scene<'a>) -> BTreeMap<&'a Name, BTreeMap<&'a Name, Held<'a>>> {
-    let mut holders: BTreeMap<&Name, BTreeMap<&Name, Held<'a>>> = BTreeMap::new();
-    for sight in scene.sights() {
-        let What::Put { key, version, .. } = &sight.event.what else {
+fn final_versions<'a>(
+    context: &'a QuorumTraceContext<'a>,
+) -> BTreeMap<&'a InternedName, BTreeMap<&'a InternedName, FinalVersion<'a>>> {
+    let mut holders: BTreeMap<&InternedName, BTreeMap<&InternedName, FinalVersion<'a>>> =
+        BTreeMap::new();
+    for event_ref in context.events() {
+        let QuorumEventKind::Put { key, version, .. } = &event_ref.event.kind else {
             continue;
         };
-        let first = Held { newest: version, first_told: sight };
-        let held = holders.entry(key).or_default().entry(&sight.trace.node).or_insert(first);
+        let first = FinalVersion { newest: version, first_put: event_ref };
+        let held = holders.entry(key).or_default().entry(&event_ref.trace.node).or_insert(first);
         if held.newest < version {
             *held = first;
         }
@@ -77,19 +89,19 @@ fn holders<'a>(scene: &'a Scene<'a>) -> BTreeMap<&'a Name, BTreeMap<&'a Name, He
 /// Returns the latest time at which a write still has enough time to converge. Returns `None` if a
 /// node has no anti-entropy, was down or has an incomplete trace, or if the fault-free period is
 /// too short.
-fn quiet_from(scene: &Scene<'_>, conditions: &Conditions) -> Option<u64> {
-    let calm = conditions.calm.as_ref().filter(|_| conditions.settled)?;
+fn write_cutoff_ns(context: &QuorumTraceContext<'_>, conditions: &TraceConditions) -> Option<u64> {
+    let period = conditions.calm.as_ref().filter(|_| conditions.settled)?;
     let mut longest_ms = 0;
-    for trace in scene.traces() {
-        let interval_ms = trace.lives.last()?.settings.anti_entropy_ms?;
-        let is_there = trace.error.is_none() && calm.live.contains(trace.node.as_ref());
+    for trace in context.traces() {
+        let interval_ms = trace.incarnations.last()?.settings.anti_entropy_ms?;
+        let is_live = trace.error.is_none() && period.live.contains(trace.node.as_ref());
         longest_ms = longest_ms.max(interval_ms);
-        if !is_there {
+        if !is_live {
             return None;
         }
     }
-    let until_ns = conditions.origin_ns.saturating_add(calm.until_ns);
-    let from_ns = conditions.origin_ns.saturating_add(calm.from_ns);
+    let until_ns = conditions.origin_ns.saturating_add(period.until_ns);
+    let from_ns = conditions.origin_ns.saturating_add(period.from_ns);
     let need_ns = longest_ms.saturating_mul(ROUNDS * NS_PER_MS).saturating_add(GRACE_NS);
     let due_ns = until_ns.checked_sub(need_ns)?;
     (due_ns >= from_ns).then_some(due_ns)

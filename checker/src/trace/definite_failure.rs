@@ -4,51 +4,59 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::breaches::Breaches;
-use super::event::{Function, Name, Outcome, Version, What};
-use super::scene::{Scene, Sight};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{InternedName, QuorumEventKind, QuorumFunction, QuorumOutcome, TraceVersion};
+use super::violations::QuorumViolations;
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    let failed = failed_versions(scene);
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    let failed = failed_versions(context);
     if failed.is_empty() {
-        return breaches;
+        return violations;
     }
-    for sight in scene.sights() {
-        let What::Put { key, version, .. } = &sight.event.what else {
+    for event_ref in context.events() {
+        let QuorumEventKind::Put { key, version, .. } = &event_ref.event.kind else {
             continue;
         };
-        if let Some(&answer) = failed.get(&(key, version)) {
-            breaches.add(sight, move || {
+        if let Some(&response) = failed.get(&(key, version)) {
+            violations.add(event_ref, move || {
                 let message = format!(
                     "a put of key `{key}` was reported as failed, but its version {version} is \
                      durable on {}",
-                    sight.trace.node
+                    event_ref.trace.node
                 );
-                (message, vec![scene.tell(answer), scene.tell(sight)])
+                (
+                    message,
+                    vec![context.format_evidence(response), context.format_evidence(event_ref)],
+                )
             });
         }
     }
-    breaches
+    violations
 }
 
 /// Maps the version of each failed put to its response event. Callers must not rely on the order.
-fn failed_versions<'a>(scene: &Scene<'a>) -> FxHashMap<(&'a Name, &'a Version), Sight<'a>> {
+fn failed_versions<'a>(
+    context: &QuorumTraceContext<'a>,
+) -> FxHashMap<(&'a InternedName, &'a TraceVersion), QuorumEventRef<'a>> {
     let mut failed = FxHashMap::default();
-    for trace in scene.traces() {
-        let mut assigned: BTreeMap<u64, (&Name, &Version)> = BTreeMap::new();
+    for trace in context.traces() {
+        let mut assigned: BTreeMap<u64, (&InternedName, &TraceVersion)> = BTreeMap::new();
         for event in &trace.events {
-            match &event.what {
-                What::Start => assigned.clear(),
-                What::Assign { op, key, version, .. } => {
+            match &event.kind {
+                QuorumEventKind::Start => assigned.clear(),
+                QuorumEventKind::Assign { op, key, version, .. } => {
                     assigned.insert(*op, (key, version));
                 }
-                What::Done(done) if done.f == Function::Put => {
+                QuorumEventKind::Done(done) if done.f == QuorumFunction::Put => {
                     let assigned = assigned.remove(&done.op);
-                    let told = done.version.as_ref().map(|version| (&done.key, version));
-                    if done.outcome == Outcome::Failed {
+                    let reported = done.version.as_ref().map(|version| (&done.key, version));
+                    if done.outcome == QuorumOutcome::Failed {
                         failed.extend(
-                            assigned.into_iter().chain(told).map(|of| (of, Sight { trace, event })),
+                            assigned
+                                .into_iter()
+                                .chain(reported)
+                                .map(|id| (id, QuorumEventRef { trace, event })),
                         );
                     }
                 }

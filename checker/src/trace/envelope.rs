@@ -9,7 +9,7 @@
 //! because a node truncates it before the next incarnation appends.
 
 use super::error::TraceErrorKind;
-use crate::escape::visible;
+use crate::escape::printable;
 
 /// Longest node name that an error quotes, in characters.
 const NAME_CHARS_MAX: usize = 100;
@@ -51,7 +51,7 @@ impl SequenceValidator {
 #[inline]
 pub(super) fn check_node(found: &str, owner: &str) -> Result<(), TraceErrorKind> {
     if found != owner {
-        return Err(TraceErrorKind::OtherNode { found: visible(found, NAME_CHARS_MAX) });
+        return Err(TraceErrorKind::OtherNode { found: printable(found, NAME_CHARS_MAX) });
     }
     Ok(())
 }

@@ -5,16 +5,16 @@ use std::fmt;
 use std::sync::Arc;
 
 /// An interned key, node name or value id. Equal strings in one set of traces share an allocation.
-pub type Name = Arc<str>;
+pub type InternedName = Arc<str>;
 
 /// A version of a key's value. The derived order matches the store's: counter, node name
 /// (bytewise), incarnation, sequence.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Version {
+pub struct TraceVersion {
     /// Logical counter, above every counter that the coordinator had seen.
     pub counter: u64,
     /// The coordinator that created the version.
-    pub node: Name,
+    pub node: InternedName,
     /// The coordinator's incarnation.
     pub incarnation: u64,
     /// Sequence number of the version within that incarnation.
@@ -23,14 +23,14 @@ pub struct Version {
 
 /// A write's version vector, including the write itself: a count per node and incarnation. Empty if
 /// versions are totally ordered.
-pub type Vector = BTreeMap<(Name, u64), u64>;
+pub type TraceVersionVector = BTreeMap<(InternedName, u64), u64>;
 
 /// Returns whether version vector `a` equals or dominates `b`.
-pub(super) fn covers(a: &Vector, b: &Vector) -> bool {
+pub(super) fn covers(a: &TraceVersionVector, b: &TraceVersionVector) -> bool {
     b.iter().all(|(actor, count)| a.get(actor).is_some_and(|seen| seen >= count))
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for TraceVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}.{}.{}", self.counter, self.node, self.incarnation, self.sequence)
     }
@@ -38,14 +38,14 @@ impl fmt::Display for Version {
 
 /// One incarnation of a quorum node, from its `start` event until it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Life {
+pub(super) struct QuorumIncarnation {
     pub(super) incarnation: u64,
-    pub(super) settings: Settings,
+    pub(super) settings: QuorumTraceSettings,
 }
 
 /// The start-up settings of a quorum node that the rules depend on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settings {
+pub struct QuorumTraceSettings {
     /// Replicas per key.
     pub n: u64,
     /// Number of replies that a get waits for.
@@ -64,62 +64,62 @@ pub struct Settings {
     /// clocks and deletions.
     pub counts_on: bool,
     /// The names of all cluster members.
-    pub members: BTreeSet<Name>,
+    pub members: BTreeSet<InternedName>,
 }
 
-impl Settings {
+impl QuorumTraceSettings {
     /// Computes the field [`QuorumTraceSettings::reaps_safely`] from the names of the versioning
     /// and reaping modes. Skewed clocks and per-coordinator counters can make later versions
     /// smaller.
     pub fn reaps_safely(versions: &str, reaping: &str) -> bool {
-        reaping == "safe" && is_counted(versions)
+        reaping == "safe" && uses_majority_read(versions)
     }
 
     /// Computes the field [`QuorumTraceSettings::counts_on`] from the versioning and reaping modes.
-    pub fn counts_on(versions: &str, reaping: &str) -> bool {
-        is_counted(versions) && matches!(reaping, "safe" | "never")
+    pub fn has_monotonic_versions(versions: &str, reaping: &str) -> bool {
+        uses_majority_read(versions) && matches!(reaping, "safe" | "never")
     }
 
     /// Returns how many replies must carry the newest version for a get to skip its write-back: N -
     /// min(R, majority) + 1. Every later get (R replies) and put (which reads versions from a
     /// majority) then reaches a holder. N - R + 1 would cover only gets.
-    pub(super) fn holders_enough(&self) -> u64 {
+    pub(super) fn holders_to_skip_write_back(&self) -> u64 {
         let majority = self.n / 2 + 1;
         self.n.saturating_sub(self.r.min(majority)).saturating_add(1)
     }
 }
 
 /// Returns whether this versioning mode derives new versions from a majority read.
-fn is_counted(versions: &str) -> bool {
+fn uses_majority_read(versions: &str) -> bool {
     matches!(versions, "quorum" | "vector")
 }
 
 /// A quorum trace event that is passed in memory instead of as a JSON line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum QuorumTraceInput {
     /// The start of an incarnation.
-    Start(Settings),
+    Start(QuorumTraceSettings),
     /// Any other event that the rules use.
-    Then(What),
+    Then(QuorumEventKind),
 }
 
 /// An event in a quorum node's trace, with its position and timestamps.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Event {
+pub(super) struct QuorumTraceEvent {
     /// The 1-based line number in the trace file.
     pub(super) line: u64,
     /// Index of the event's incarnation in the [`NodeTrace`](super::read::NodeTrace).
-    pub(super) life: usize,
+    pub(super) incarnation_index: usize,
     /// Time on the host's monotonic clock, with the node's clock offset removed.
     pub(super) mono_ns: u64,
     /// Lamport timestamp, above that of every event that happened before this one.
     pub(super) lamport: u64,
-    pub(super) what: What,
+    pub(super) kind: QuorumEventKind,
 }
 
 /// The kind and payload of a quorum trace event. Operation numbers restart in each incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum What {
+pub enum QuorumEventKind {
     /// The first event of an incarnation.
     Start,
     /// The coordinator assigned a version to a write.
@@ -127,35 +127,35 @@ pub enum What {
         /// Operation number within the incarnation.
         op: u64,
         /// The key being written.
-        key: Name,
+        key: InternedName,
         /// The assigned version.
-        version: Version,
+        version: TraceVersion,
         /// A short id of the written value.
-        value: Name,
+        value: InternedName,
         /// The write's version vector, including the write itself.
-        vector: Vector,
+        vector: TraceVersionVector,
         /// Arrival time of the client's request on the host's monotonic clock, if traced.
         begun_ns: Option<u64>,
     },
     /// The replica holds this version durably.
     Put {
         /// The stored key.
-        key: Name,
+        key: InternedName,
         /// The stored version.
-        version: Version,
+        version: TraceVersion,
         /// A short id of the stored value.
-        value: Name,
+        value: InternedName,
         /// Whether the version was recovered from the log at start-up.
         replayed: bool,
         /// The version vector of the write.
-        vector: Vector,
+        vector: TraceVersionVector,
     },
     /// The replica reaped a tombstone and holds no version of the key.
     Reap {
         /// The deleted key.
-        key: Name,
+        key: InternedName,
         /// The tombstone's version.
-        version: Version,
+        version: TraceVersion,
         /// Whether the reaping was recovered from the log at start-up.
         replayed: bool,
     },
@@ -164,9 +164,9 @@ pub enum What {
         /// Operation number within the incarnation.
         op: u64,
         /// The key being read.
-        key: Name,
+        key: InternedName,
         /// The replies of the R replicas.
-        replies: Vec<Reply>,
+        replies: Vec<ReplicaReadReply>,
     },
     /// The coordinator decided whether a get needs a write-back.
     WriteBack {
@@ -176,51 +176,51 @@ pub enum What {
         needed: bool,
     },
     /// The coordinator responded to the client.
-    Done(Done),
+    Done(QuorumCompletion),
 }
 
 /// A replica's reply to a get.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reply {
+pub struct ReplicaReadReply {
     /// The replica that replied.
-    pub node: Name,
+    pub node: InternedName,
     /// The replica's version, or `None` if it never held the key.
-    pub version: Option<Version>,
+    pub version: Option<TraceVersion>,
 }
 
 /// The completion of a client operation at its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Done {
+pub struct QuorumCompletion {
     /// Operation number within the incarnation.
     pub op: u64,
     /// Whether the operation is a put or a get.
-    pub f: Function,
+    pub f: QuorumFunction,
     /// The key that was written or read.
-    pub key: Name,
+    pub key: InternedName,
     /// The outcome reported to the client.
-    pub outcome: Outcome,
+    pub outcome: QuorumOutcome,
     /// The version written or returned.
-    pub version: Option<Version>,
+    pub version: Option<TraceVersion>,
     /// Replicas that the coordinator knows to hold that version, or a newer one, durably.
-    pub acks: Vec<Name>,
+    pub acks: Vec<InternedName>,
 }
 
 /// The kind of a client operation in a quorum trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Function {
+pub enum QuorumFunction {
     /// A write or a delete.
     Put,
     /// A read.
     Get,
 }
 
-impl Function {
+impl QuorumFunction {
     /// Parses the `f` field of a trace line; `None` for a name from a newer format. A delete counts
     /// as a put, so every rule on puts also covers deletes.
-    pub fn of_word(word: &str) -> Option<Function> {
-        match word {
-            "put" | "delete" => Some(Function::Put),
-            "get" => Some(Function::Get),
+    pub fn from_name(name: &str) -> Option<QuorumFunction> {
+        match name {
+            "put" | "delete" => Some(QuorumFunction::Put),
+            "get" => Some(QuorumFunction::Get),
             _ => None,
         }
     }
@@ -228,7 +228,7 @@ impl Function {
 
 /// The outcome that a coordinator reported to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum QuorumOutcome {
     /// The operation took effect.
     Ok,
     /// The operation definitely did not take effect.
@@ -237,14 +237,23 @@ pub enum Outcome {
     Unknown,
 }
 
-impl Outcome {
+impl QuorumOutcome {
     /// Parses the `outcome` field of a trace line; `None` for a name from a newer format.
-    pub fn of_word(word: &str) -> Option<Outcome> {
-        match word {
-            "ok" => Some(Outcome::Ok),
-            "failed" => Some(Outcome::Failed),
-            "unknown" => Some(Outcome::Unknown),
+    pub fn from_name(name: &str) -> Option<QuorumOutcome> {
+        match name {
+            "ok" => Some(QuorumOutcome::Ok),
+            "failed" => Some(QuorumOutcome::Failed),
+            "unknown" => Some(QuorumOutcome::Unknown),
             _ => None,
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    InternedName as Name, QuorumCompletion as Done, QuorumEventKind as What,
+    QuorumFunction as Function, QuorumOutcome as Outcome, QuorumTraceInput as Heard,
+    QuorumTraceSettings as Settings, ReplicaReadReply as Reply, TraceVersion as Version,
+    TraceVersionVector as Vector,
+};

@@ -7,59 +7,64 @@
 
 use std::collections::BTreeMap;
 
-use super::breaches::Breaches;
-use super::event::{Done, Function, Name, Outcome, What};
-use super::scene::{Scene, Sight};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+};
+use super::violations::QuorumViolations;
 use crate::sorting::LightSort as _;
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    let puts = acknowledged(scene);
-    for trace in scene.traces() {
-        let mut open: BTreeMap<u64, Sight<'a>> = BTreeMap::new();
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    let puts = acknowledged_puts(context);
+    for trace in context.traces() {
+        let mut pending: BTreeMap<u64, QuorumEventRef<'a>> = BTreeMap::new();
         for event in &trace.events {
-            let sight = Sight { trace, event };
-            match &event.what {
-                What::Start => open.clear(),
-                What::Get { op, .. } => {
-                    open.insert(*op, sight);
+            let event_ref = QuorumEventRef { trace, event };
+            match &event.kind {
+                QuorumEventKind::Start => pending.clear(),
+                QuorumEventKind::Get { op, .. } => {
+                    pending.insert(*op, event_ref);
                 }
-                What::Done(done) if done.f == Function::Get => {
-                    let get = open.remove(&done.op);
-                    if let (Some(get), Outcome::Ok) = (get, done.outcome) {
-                        check_get(scene, get, puts.get(&done.key), &mut breaches);
+                QuorumEventKind::Done(done) if done.f == QuorumFunction::Get => {
+                    let get = pending.remove(&done.op);
+                    if let (Some(get), QuorumOutcome::Ok) = (get, done.outcome) {
+                        check_get(context, get, puts.get(&done.key), &mut violations);
                     }
                 }
                 _ => {}
             }
         }
     }
-    breaches
+    violations
 }
 
 /// Returns each key's successful puts, sorted by Lamport timestamp.
-fn acknowledged<'a>(scene: &Scene<'a>) -> BTreeMap<&'a Name, Vec<(Sight<'a>, &'a Done)>> {
-    let mut puts: BTreeMap<&Name, Vec<(Sight<'a>, &Done)>> = BTreeMap::new();
-    for sight in scene.sights() {
-        if let What::Done(done) = &sight.event.what
-            && (done.f, done.outcome) == (Function::Put, Outcome::Ok)
+fn acknowledged_puts<'a>(
+    context: &QuorumTraceContext<'a>,
+) -> BTreeMap<&'a InternedName, Vec<(QuorumEventRef<'a>, &'a QuorumCompletion)>> {
+    let mut puts: BTreeMap<&InternedName, Vec<(QuorumEventRef<'a>, &QuorumCompletion)>> =
+        BTreeMap::new();
+    for event_ref in context.events() {
+        if let QuorumEventKind::Done(done) = &event_ref.event.kind
+            && (done.f, done.outcome) == (QuorumFunction::Put, QuorumOutcome::Ok)
         {
-            puts.entry(&done.key).or_default().push((sight, done));
+            puts.entry(&done.key).or_default().push((event_ref, done));
         }
     }
     for puts in puts.values_mut() {
-        puts.light_sort_by_key(|(sight, _)| sight.event.lamport);
+        puts.light_sort_by_key(|(event_ref, _)| event_ref.event.lamport);
     }
     puts
 }
 
 fn check_get<'a>(
-    scene: &'a Scene<'a>,
-    get: Sight<'a>,
-    puts: Option<&Vec<(Sight<'a>, &'a Done)>>,
-    breaches: &mut Breaches<'a>,
+    context: &'a QuorumTraceContext<'a>,
+    get: QuorumEventRef<'a>,
+    puts: Option<&Vec<(QuorumEventRef<'a>, &'a QuorumCompletion)>>,
+    violations: &mut QuorumViolations<'a>,
 ) {
-    let What::Get { key, replies, .. } = &get.event.what else { return };
+    let QuorumEventKind::Get { key, replies, .. } = &get.event.kind else { return };
     let settings = get.settings();
     if settings.r.saturating_add(settings.w) <= settings.n {
         return;
@@ -69,14 +74,14 @@ fn check_get<'a>(
     let Some((put, done)) = n_before.checked_sub(1).map(|last| puts[last]) else {
         return;
     };
-    let meets = replies.iter().any(|reply| done.acks.contains(&reply.node));
-    if !meets {
-        breaches.add(get, move || {
+    let intersects = replies.iter().any(|reply| done.acks.contains(&reply.node));
+    if !intersects {
+        violations.add(get, move || {
             let message = format!(
                 "read and write quorums did not intersect: none of the nodes that replied to a \
                  get of key `{key}` had acknowledged the last put before that get"
             );
-            (message, vec![scene.tell(put), scene.tell(get)])
+            (message, vec![context.format_evidence(put), context.format_evidence(get)])
         });
     }
 }

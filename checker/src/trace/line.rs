@@ -8,8 +8,11 @@ use serde::Deserialize;
 
 use super::envelope::host_time_ns;
 use super::error::TraceErrorKind;
-use super::event::{Done, Function, Name, Outcome, Reply, Settings, Vector, Version, What};
-use crate::escape::visible;
+use super::event::{
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    QuorumTraceSettings, ReplicaReadReply, TraceVersion, TraceVersionVector,
+};
+use crate::escape::printable;
 use crate::history::names;
 
 /// Maximum number of characters of trace text that an error message quotes.
@@ -17,7 +20,7 @@ const ERROR_CHARS_MAX: usize = 200;
 
 /// The fields common to all trace lines.
 #[derive(Debug, Deserialize)]
-pub(super) struct Envelope<'a> {
+pub(super) struct QuorumLineHeader<'a> {
     #[serde(borrow)]
     pub(super) node: Cow<'a, str>,
     pub(super) incarnation: u64,
@@ -51,7 +54,7 @@ struct AssignLine<'a> {
     op: Cow<'a, str>,
     #[serde(borrow)]
     key: Cow<'a, str>,
-    version: VersionText,
+    version: VersionJson,
     #[serde(borrow)]
     value_id: Cow<'a, str>,
     #[serde(default)]
@@ -64,7 +67,7 @@ struct AssignLine<'a> {
 struct PutLine<'a> {
     #[serde(borrow)]
     key: Cow<'a, str>,
-    version: VersionText,
+    version: VersionJson,
     #[serde(borrow)]
     value_id: Cow<'a, str>,
     durable: bool,
@@ -78,7 +81,7 @@ struct PutLine<'a> {
 struct ReapLine<'a> {
     #[serde(borrow)]
     key: Cow<'a, str>,
-    version: VersionText,
+    version: VersionJson,
     #[serde(default)]
     replayed: bool,
 }
@@ -89,13 +92,13 @@ struct GetLine<'a> {
     op: Cow<'a, str>,
     #[serde(borrow)]
     key: Cow<'a, str>,
-    replies: Vec<ReplyText>,
+    replies: Vec<ReplyJson>,
 }
 
 #[derive(Deserialize)]
-struct ReplyText {
+struct ReplyJson {
     node: String,
-    version: Option<VersionText>,
+    version: Option<VersionJson>,
 }
 
 #[derive(Deserialize)]
@@ -115,31 +118,31 @@ struct DoneLine<'a> {
     key: Cow<'a, str>,
     #[serde(borrow)]
     outcome: Cow<'a, str>,
-    version: Option<VersionText>,
+    version: Option<VersionJson>,
     acks: Vec<String>,
 }
 
 /// A version as it appears in a trace: `[counter, node, incarnation, sequence]`.
 #[derive(Deserialize)]
-struct VersionText(u64, String, u64, u64);
+struct VersionJson(u64, String, u64, u64);
 
 /// String interner for quorum traces. Never iterated or printed, so hash order does not matter.
 #[derive(Default)]
-pub(super) struct Names(names::Names);
+pub(super) struct QuorumNameInterner(names::NameTable);
 
-impl fmt::Debug for Names {
+impl fmt::Debug for QuorumNameInterner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Names")
     }
 }
 
-impl Names {
-    pub(super) fn intern(&mut self, text: &str) -> Name {
+impl QuorumNameInterner {
+    pub(super) fn intern(&mut self, text: &str) -> InternedName {
         self.0.intern_shared(text)
     }
 
-    fn version(&mut self, text: &VersionText) -> Version {
-        Version {
+    fn intern_version(&mut self, text: &VersionJson) -> TraceVersion {
+        TraceVersion {
             counter: text.0,
             node: self.intern(&text.1),
             incarnation: text.2,
@@ -147,20 +150,20 @@ impl Names {
         }
     }
 
-    fn vector(&mut self, counts: &[(String, u64, u64)]) -> Vector {
+    fn intern_vector(&mut self, counts: &[(String, u64, u64)]) -> TraceVersionVector {
         let counts = counts.iter();
         counts
             .map(|(node, incarnation, count)| ((self.intern(node), *incarnation), *count))
             .collect()
     }
 
-    fn all(&mut self, texts: &[String]) -> Vec<Name> {
+    fn intern_all(&mut self, texts: &[String]) -> Vec<InternedName> {
         texts.iter().map(|text| self.intern(text)).collect()
     }
 }
 
 /// Parses the fields common to all trace lines.
-pub(super) fn envelope(line: &[u8]) -> Result<Envelope<'_>, TraceErrorKind> {
+pub(super) fn parse_header(line: &[u8]) -> Result<QuorumLineHeader<'_>, TraceErrorKind> {
     if !line.starts_with(b"{") {
         // serde would also accept an array of the field values.
         return Err(TraceErrorKind::Json("expected a JSON object".into()));
@@ -169,38 +172,41 @@ pub(super) fn envelope(line: &[u8]) -> Result<Envelope<'_>, TraceErrorKind> {
 }
 
 /// Parses a `start` line into the settings and the node's monotonic clock offset in nanoseconds.
-pub(super) fn start(line: &[u8], names: &mut Names) -> Result<(Settings, i64), TraceErrorKind> {
+pub(super) fn parse_start(
+    line: &[u8],
+    names: &mut QuorumNameInterner,
+) -> Result<(QuorumTraceSettings, i64), TraceErrorKind> {
     let start: StartLine = parse(line)?;
-    let settings = Settings {
+    let settings = QuorumTraceSettings {
         n: start.n,
         r: start.r,
         w: start.w,
         write_back: start.write_back,
         anti_entropy_ms: start.anti_entropy_ms.filter(|interval_ms| *interval_ms > 0),
-        reaps_safely: Settings::reaps_safely(&start.versions, &start.reaping),
-        counts_on: Settings::counts_on(&start.versions, &start.reaping),
-        members: names.all(&start.members).into_iter().collect(),
+        reaps_safely: QuorumTraceSettings::reaps_safely(&start.versions, &start.reaping),
+        counts_on: QuorumTraceSettings::has_monotonic_versions(&start.versions, &start.reaping),
+        members: names.intern_all(&start.members).into_iter().collect(),
     };
     Ok((settings, start.mono_offset_ns))
 }
 
 /// Parses a line's payload. Returns `None` for a non-durable put and for a kind, function or
 /// outcome from a newer format. `mono_offset_ns` is the current incarnation's clock offset.
-pub(super) fn what(
+pub(super) fn parse_event(
     line: &[u8],
-    envelope: &Envelope<'_>,
+    header: &QuorumLineHeader<'_>,
     mono_offset_ns: i64,
-    names: &mut Names,
-) -> Result<Option<What>, TraceErrorKind> {
-    let what = match envelope.kind.as_ref() {
+    names: &mut QuorumNameInterner,
+) -> Result<Option<QuorumEventKind>, TraceErrorKind> {
+    let kind = match header.kind.as_ref() {
         "assign" => {
             let assign: AssignLine<'_> = parse(line)?;
-            What::Assign {
-                op: operation(&assign.op, envelope)?,
+            QuorumEventKind::Assign {
+                op: parse_operation_number(&assign.op, header)?,
                 key: names.intern(&assign.key),
-                version: names.version(&assign.version),
+                version: names.intern_version(&assign.version),
                 value: names.intern(&assign.value_id),
-                vector: names.vector(&assign.vector),
+                vector: names.intern_vector(&assign.vector),
                 begun_ns: assign.begun_ns.map(|begun_ns| host_time_ns(begun_ns, mono_offset_ns)),
             }
         }
@@ -209,68 +215,71 @@ pub(super) fn what(
             if !put.durable {
                 return Ok(None);
             }
-            What::Put {
+            QuorumEventKind::Put {
                 key: names.intern(&put.key),
-                version: names.version(&put.version),
+                version: names.intern_version(&put.version),
                 value: names.intern(&put.value_id),
                 replayed: put.replayed,
-                vector: names.vector(&put.vector),
+                vector: names.intern_vector(&put.vector),
             }
         }
         "reap" => {
             let reap: ReapLine<'_> = parse(line)?;
-            What::Reap {
+            QuorumEventKind::Reap {
                 key: names.intern(&reap.key),
-                version: names.version(&reap.version),
+                version: names.intern_version(&reap.version),
                 replayed: reap.replayed,
             }
         }
         "get" => {
             let get: GetLine<'_> = parse(line)?;
-            let reply = |reply: ReplyText| Reply {
+            let reply = |reply: ReplyJson| ReplicaReadReply {
                 node: names.intern(&reply.node),
-                version: reply.version.map(|version| names.version(&version)),
+                version: reply.version.map(|version| names.intern_version(&version)),
             };
-            What::Get {
+            QuorumEventKind::Get {
                 replies: get.replies.into_iter().map(reply).collect(),
-                op: operation(&get.op, envelope)?,
+                op: parse_operation_number(&get.op, header)?,
                 key: names.intern(&get.key),
             }
         }
         "write_back" => {
             let write_back: WriteBackLine<'_> = parse(line)?;
-            What::WriteBack { op: operation(&write_back.op, envelope)?, needed: write_back.needed }
+            QuorumEventKind::WriteBack {
+                op: parse_operation_number(&write_back.op, header)?,
+                needed: write_back.needed,
+            }
         }
         "done" => {
             let done: DoneLine<'_> = parse(line)?;
             let (Some(f), Some(outcome)) =
-                (Function::of_word(&done.f), Outcome::of_word(&done.outcome))
+                (QuorumFunction::from_name(&done.f), QuorumOutcome::from_name(&done.outcome))
             else {
                 return Ok(None);
             };
-            What::Done(Done {
-                op: operation(&done.op, envelope)?,
+            QuorumEventKind::Done(QuorumCompletion {
+                op: parse_operation_number(&done.op, header)?,
                 f,
                 key: names.intern(&done.key),
                 outcome,
-                version: done.version.map(|version| names.version(&version)),
-                acks: names.all(&done.acks),
+                version: done.version.map(|version| names.intern_version(&version)),
+                acks: names.intern_all(&done.acks),
             })
         }
         _ => return Ok(None),
     };
-    Ok(Some(what))
+    Ok(Some(kind))
 }
 
 /// Parses `<node>/<incarnation>/<number>`, which must match `header`, and returns the number.
-fn operation(op: &str, envelope: &Envelope<'_>) -> Result<u64, TraceErrorKind> {
+fn parse_operation_number(op: &str, header: &QuorumLineHeader<'_>) -> Result<u64, TraceErrorKind> {
     let number = || {
-        let rest = op.strip_prefix(envelope.node.as_ref())?.strip_prefix('/')?;
+        let rest = op.strip_prefix(header.node.as_ref())?.strip_prefix('/')?;
         let (incarnation, number) = rest.split_once('/')?;
         let number = number.parse().ok()?;
-        (incarnation.parse() == Ok(envelope.incarnation)).then_some(number)
+        (incarnation.parse() == Ok(header.incarnation)).then_some(number)
     };
-    number().ok_or_else(|| TraceErrorKind::OtherOperation { op: visible(op, ERROR_CHARS_MAX) })
+    number().ok_or_else(|| TraceErrorKind::OtherOperation { op: printable(op, ERROR_CHARS_MAX) })
 }
 
 fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, TraceErrorKind> {
@@ -280,6 +289,6 @@ fn parse<'a, T: Deserialize<'a>>(line: &'a [u8]) -> Result<T, TraceErrorKind> {
         let message = error.to_string();
         let reason =
             message.rsplit_once(" at line ").map_or(message.as_str(), |(reason, _)| reason);
-        TraceErrorKind::Json(visible(reason, ERROR_CHARS_MAX))
+        TraceErrorKind::Json(printable(reason, ERROR_CHARS_MAX))
     })
 }

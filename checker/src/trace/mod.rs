@@ -18,9 +18,7 @@
 
 mod above_acknowledged;
 mod acknowledged;
-mod asked_for;
-mod breaches;
-mod causes;
+mod context;
 mod convergence;
 mod definite_failure;
 mod envelope;
@@ -29,47 +27,49 @@ pub mod event;
 mod holdings;
 mod intersection;
 mod line;
+mod monotonicity;
 pub mod neighbourhood;
-mod never_back;
 mod newest_reply;
 mod one_value;
 mod one_version;
+mod provenance;
 pub mod raft;
 mod read;
 mod reaped;
 mod replaced;
-mod scene;
 #[cfg(test)]
 mod tests;
+mod transitivity;
+mod violations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Read};
 
+use self::context::QuorumTraceContext;
 pub use self::error::{TraceError, TraceErrorKind};
-use self::event::{Heard, Name};
-use self::line::Names;
+use self::event::{InternedName, QuorumTraceInput};
+use self::line::QuorumNameInterner;
 use self::neighbourhood::Neighbourhood;
 use self::raft::RaftRules;
-use self::raft::event::Told;
+use self::raft::event::RaftEventHeader;
 use self::read::NodeTrace;
-use self::scene::Scene;
 use crate::history::read::LINE_BYTES_MAX;
 
 /// The traces of all nodes of a run, each up to its first unreadable line.
 #[derive(Debug, Default)]
 pub struct NodeTraces {
-    names: Names,
-    nodes: BTreeMap<Name, NodeTrace>,
+    names: QuorumNameInterner,
+    nodes: BTreeMap<InternedName, NodeTrace>,
     raft: Option<RaftRules>,
 }
 
 /// A violated trace rule, with its evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
+pub struct TraceViolation {
     /// The rule's identifier, such as `trace K3`.
     pub rule: &'static str,
     /// Whether the rule is a safety or a liveness property.
-    pub promise: Promise,
+    pub promise: PropertyKind,
     /// Description of the first violation: one sentence, lower case, without a full stop.
     pub message: String,
     /// The events that prove the violation, each with node, line number and description. For a Raft
@@ -81,7 +81,7 @@ pub struct Violation {
 
 /// Whether a trace rule is a safety or a liveness property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Promise {
+pub enum PropertyKind {
     /// A property that must hold under all circumstances.
     Safety,
     /// A progress property, which counts only if the harness itself never stalled.
@@ -90,7 +90,7 @@ pub enum Promise {
 
 /// Facts about a run that the trace rules need but the traces do not contain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Conditions {
+pub struct TraceConditions {
     /// The monotonic clock reading at time 0 of the history.
     pub origin_ns: u64,
     /// Whether all nodes had exited when the traces were read. If not, one file may lag behind
@@ -98,12 +98,12 @@ pub struct Conditions {
     pub settled: bool,
     /// The period after the last heal, or `None` if there is no verified heal. Liveness rules are
     /// skipped without it.
-    pub calm: Option<Calm>,
+    pub calm: Option<FaultFreePeriod>,
 }
 
 /// The fault-free period at the end of a run, in history time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Calm {
+pub struct FaultFreePeriod {
     /// Time at which the last heal was verified.
     pub from_ns: u64,
     /// Time until which the nodes ran.
@@ -127,14 +127,14 @@ impl NodeTraces {
     pub fn read<R: BufRead>(
         sources: impl IntoIterator<Item = (String, io::Result<R>)>,
     ) -> NodeTraces {
-        let begun: BTreeMap<String, io::Result<Begun<R>>> =
-            sources.into_iter().map(|(node, source)| (node, begin(source))).collect();
+        let peeked: BTreeMap<String, io::Result<PeekedTrace<R>>> =
+            sources.into_iter().map(|(node, source)| (node, peek_first_line(source))).collect();
         let mut traces = NodeTraces::default();
-        if begun.values().flatten().any(|(first, _)| is_raft(first.get_ref())) {
-            traces.raft = Some(read_raft(begun));
+        if peeked.values().flatten().any(|(first, _)| is_raft_start(first.get_ref())) {
+            traces.raft = Some(read_raft(peeked));
             return traces;
         }
-        for (node, source) in begun {
+        for (node, source) in peeked {
             match source {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 source => traces.add(&node, source.map(|(first, rest)| first.chain(rest))),
@@ -155,16 +155,20 @@ impl NodeTraces {
     ///
     /// # Panics
     /// If an event precedes the first start event.
-    pub fn add_told(&mut self, node: &str, told: impl IntoIterator<Item = (Told, Option<Heard>)>) {
+    pub fn add_events(
+        &mut self,
+        node: &str,
+        events: impl IntoIterator<Item = (RaftEventHeader, Option<QuorumTraceInput>)>,
+    ) {
         let name = self.names.intern(node);
-        self.nodes.insert(name.clone(), NodeTrace::of_values(name, told));
+        self.nodes.insert(name.clone(), NodeTrace::from_events(name, events));
     }
 
     /// Returns whether the trace of `node` has at least one event or a read error.
-    pub fn has(&self, node: &str) -> bool {
+    pub fn has_trace(&self, node: &str) -> bool {
         let quorum = self.nodes.get(node);
         quorum.is_some_and(|trace| !trace.events.is_empty() || trace.error.is_some())
-            || self.raft.as_ref().is_some_and(|raft| raft.has(node))
+            || self.raft.as_ref().is_some_and(|raft| raft.has_trace(node))
     }
 
     /// Returns the node and the error of each trace that could not be read to its end.
@@ -177,7 +181,7 @@ impl NodeTraces {
     }
 
     /// Wraps Raft rules that were fed directly, after checking all their buffered events.
-    pub fn of_raft(mut rules: RaftRules) -> NodeTraces {
+    pub fn from_raft(mut rules: RaftRules) -> NodeTraces {
         rules.finish();
         NodeTraces { raft: Some(rules), ..NodeTraces::default() }
     }
@@ -188,30 +192,31 @@ impl NodeTraces {
     }
 
     /// Checks every rule and returns the first violation of each violated rule.
-    pub fn check(&self, conditions: &Conditions) -> Vec<Violation> {
-        let scene = Scene::new(self, conditions.origin_ns, conditions.settled);
+    pub fn check(&self, conditions: &TraceConditions) -> Vec<TraceViolation> {
+        let context = QuorumTraceContext::new(self, conditions.origin_ns, conditions.settled);
         let rules = [
-            ("trace K1", acknowledged::check(&scene)),
-            ("trace K2", never_back::check(&scene)),
-            ("trace K3", one_value::check(&scene)),
-            ("trace K4", intersection::check(&scene)),
-            ("trace K5", newest_reply::check(&scene)),
-            ("trace K6", definite_failure::check(&scene)),
-            (CONVERGENCE, convergence::check(&scene, conditions)),
-            ("trace K8", one_version::check(&scene)),
-            ("trace K9", above_acknowledged::check(&scene)),
-            ("trace K10", asked_for::check(&scene)),
+            ("trace K1", acknowledged::check(&context)),
+            ("trace K2", monotonicity::check(&context)),
+            ("trace K3", one_value::check(&context)),
+            ("trace K4", intersection::check(&context)),
+            ("trace K5", newest_reply::check(&context)),
+            ("trace K6", definite_failure::check(&context)),
+            (CONVERGENCE, convergence::check(&context, conditions)),
+            ("trace K8", one_version::check(&context)),
+            ("trace K9", above_acknowledged::check(&context)),
+            ("trace K10", provenance::check(&context)),
         ];
-        let quorum = rules.into_iter().filter_map(|(rule, breaches)| breaches.violation(rule));
+        let quorum =
+            rules.into_iter().filter_map(|(rule, violations)| violations.into_violation(rule));
         let raft = self.raft.iter().flat_map(|raft| raft.violations(conditions));
         quorum.chain(raft).collect()
     }
 }
 
 /// The first line of a trace, and a reader for the remaining lines.
-type Begun<R> = (io::Cursor<Vec<u8>>, R);
+type PeekedTrace<R> = (io::Cursor<Vec<u8>>, R);
 
-fn begin<R: BufRead>(source: io::Result<R>) -> io::Result<Begun<R>> {
+fn peek_first_line<R: BufRead>(source: io::Result<R>) -> io::Result<PeekedTrace<R>> {
     let mut source = source?;
     let mut first = Vec::new();
     source.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut first)?;
@@ -219,22 +224,22 @@ fn begin<R: BufRead>(source: io::Result<R>) -> io::Result<Begun<R>> {
 }
 
 /// Returns whether `line` is a `raft_start` event.
-fn is_raft(line: &[u8]) -> bool {
+fn is_raft_start(line: &[u8]) -> bool {
     let marker = br#""raft_start""#;
     line.windows(marker.len()).any(|window| window == marker)
 }
 
 /// Feeds all trace files to the Raft rules, one chunk per file in turn.
-fn read_raft<R: BufRead>(begun: BTreeMap<String, io::Result<Begun<R>>>) -> RaftRules {
-    let mut rules = RaftRules::new(begun.keys().map(String::as_str));
+fn read_raft<R: BufRead>(peeked: BTreeMap<String, io::Result<PeekedTrace<R>>>) -> RaftRules {
+    let mut rules = RaftRules::new(peeked.keys().map(String::as_str));
     let mut open = BTreeMap::new();
-    for (node, source) in begun {
+    for (node, source) in peeked {
         match source {
             Ok((first, rest)) => {
                 open.insert(node, first.chain(rest));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => rules.fail(&node, error),
+            Err(error) => rules.record_io_error(&node, error),
         }
     }
     let mut chunk = Vec::with_capacity(CHUNK_BYTES);
@@ -247,7 +252,7 @@ fn read_raft<R: BufRead>(begun: BTreeMap<String, io::Result<Begun<R>>>) -> RaftR
                     n_read > 0
                 }
                 Err(error) => {
-                    rules.fail(node, error);
+                    rules.record_io_error(node, error);
                     false
                 }
             }
@@ -259,16 +264,23 @@ fn read_raft<R: BufRead>(begun: BTreeMap<String, io::Result<Begun<R>>>) -> RaftR
 }
 
 /// Formats a monotonic clock reading as history time, such as `12.402 s`.
-fn seconds(mono_ns: u64, origin_ns: u64) -> String {
+fn format_history_time(mono_ns: u64, origin_ns: u64) -> String {
     crate::seconds::seconds(mono_ns.saturating_sub(origin_ns))
 }
 
 /// Formats an event as a line of evidence: `n2, line 812, at 12.402 s: put of …`.
 fn evidence_line(node: &str, line: u64, mono_ns: u64, origin_ns: u64, text: &str) -> String {
-    format!("{node}, line {line}, at {}: {text}", seconds(mono_ns, origin_ns))
+    format!("{node}, line {line}, at {}: {text}", format_history_time(mono_ns, origin_ns))
 }
 
 /// Returns the last line of evidence for a rule that was violated more than once.
 fn repeat_count_line(n_all: u64) -> Option<String> {
     (n_all > 1).then(|| format!("this is the first of {n_all} violations of this rule"))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    FaultFreePeriod as Calm, PropertyKind as Promise, TraceConditions as Conditions,
+    TraceViolation as Violation,
+};

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbourhood {
     /// One lane per node, sorted by name, including nodes without events.
-    pub lanes: Vec<Lane>,
+    pub lanes: Vec<NodeLane>,
     /// The events, in causal order.
     pub events: Vec<NeighbourEvent>,
     /// The messages whose send or receive event is in `events`.
@@ -19,7 +19,7 @@ pub struct Neighbourhood {
 
 /// One node's lane in a space-time diagram.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lane {
+pub struct NodeLane {
     /// The node's name.
     pub node: String,
     /// The node's member name at the time, if different. A wiped node rejoins under a new name.
@@ -72,3 +72,7 @@ pub struct NeighbourMessage {
     /// The Raft term that the message carries.
     pub term: u64,
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NodeLane as Lane;

@@ -8,48 +8,55 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::acknowledged::{durable_acks, unbacked};
-use super::breaches::Breaches;
-use super::event::{Done, Function, Name, Outcome, Reply, Version, What};
+use super::acknowledged::{describe_non_durable_acks, durable_acks};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{
+    InternedName, QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome,
+    ReplicaReadReply, TraceVersion,
+};
 use super::read::NodeTrace;
-use super::scene::{Scene, Sight};
+use super::violations::QuorumViolations;
 
 /// The traced state of a get that has not completed yet.
 #[derive(Clone, Copy)]
-struct Open<'a> {
-    sight: Sight<'a>,
-    replies: &'a [Reply],
+struct PendingGet<'a> {
+    event_ref: QuorumEventRef<'a>,
+    replies: &'a [ReplicaReadReply],
     write_back: Option<bool>,
 }
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    for trace in scene.traces() {
-        check_node(scene, trace, &mut breaches);
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    for trace in context.traces() {
+        check_node(context, trace, &mut violations);
     }
-    breaches
+    violations
 }
 
-fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Breaches<'a>) {
-    let mut open: BTreeMap<u64, Open<'_>> = BTreeMap::new();
+fn check_node<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    trace: &'a NodeTrace,
+    violations: &mut QuorumViolations<'a>,
+) {
+    let mut pending: BTreeMap<u64, PendingGet<'_>> = BTreeMap::new();
     for event in &trace.events {
-        let sight = Sight { trace, event };
-        match &event.what {
+        let event_ref = QuorumEventRef { trace, event };
+        match &event.kind {
             // Gets from an earlier incarnation never complete.
-            What::Start => open.clear(),
-            What::Get { op, key, replies } => {
-                check_replies(scene, sight, key, replies, breaches);
-                open.insert(*op, Open { sight, replies, write_back: None });
+            QuorumEventKind::Start => pending.clear(),
+            QuorumEventKind::Get { op, key, replies } => {
+                check_replies(context, event_ref, key, replies, violations);
+                pending.insert(*op, PendingGet { event_ref, replies, write_back: None });
             }
-            What::WriteBack { op, needed } => {
-                if let Some(get) = open.get_mut(op) {
+            QuorumEventKind::WriteBack { op, needed } => {
+                if let Some(get) = pending.get_mut(op) {
                     get.write_back = Some(*needed);
                 }
             }
-            What::Done(done) if done.f == Function::Get => {
-                let get = open.remove(&done.op);
-                if done.outcome == Outcome::Ok {
-                    check_answer(scene, sight, done, get, breaches);
+            QuorumEventKind::Done(done) if done.f == QuorumFunction::Get => {
+                let get = pending.remove(&done.op);
+                if done.outcome == QuorumOutcome::Ok {
+                    check_get_response(context, event_ref, done, get, violations);
                 }
             }
             _ => {}
@@ -59,108 +66,115 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
 
 /// Checks that each replica replied with a version that it held durably.
 fn check_replies<'a>(
-    scene: &'a Scene<'a>,
-    sight: Sight<'a>,
-    key: &'a Name,
-    replies: &'a [Reply],
-    breaches: &mut Breaches<'a>,
+    context: &'a QuorumTraceContext<'a>,
+    event_ref: QuorumEventRef<'a>,
+    key: &'a InternedName,
+    replies: &'a [ReplicaReadReply],
+    violations: &mut QuorumViolations<'a>,
 ) {
-    for Reply { node, version } in replies {
+    for ReplicaReadReply { node, version } in replies {
         if let Some(version) = version
-            && !scene.holdings.shows(node, key, version, sight.event.lamport)
+            && !context.holdings.held_exactly(node, key, version, event_ref.event.lamport)
         {
-            breaches.add(sight, move || {
+            violations.add(event_ref, move || {
                 let message = format!("{node} returned version {version} of key `{key}` before that version was \
                      durable on the node");
-                let put = |shown: &Sight<'_>| {
-                    let of = (&shown.trace.node, &shown.event.what);
-                    matches!(of, (at, What::Put { key: put, version: held, .. }) if at == node && put == key && held == version)
+                let put = |other: &QuorumEventRef<'_>| {
+                    let candidate = (&other.trace.node, &other.event.kind);
+                    matches!(candidate, (at, QuorumEventKind::Put { key: put, version: held, .. }) if at == node && put == key && held == version)
                 };
-                let held = scene.sights().find(put).map_or_else(
+                let held = context.events().find(put).map_or_else(
                     || format!("the trace of {node} never shows this version becoming durable"),
-                    |put| format!("durable too late: {}", scene.tell(put)),
+                    |put| format!("durable too late: {}", context.format_evidence(put)),
                 );
-                (message, vec![scene.tell(sight), held])
+                (message, vec![context.format_evidence(event_ref), held])
             });
         }
     }
 }
 
-fn check_answer<'a>(
-    scene: &'a Scene<'a>,
-    answer: Sight<'a>,
-    done: &'a Done,
-    get: Option<Open<'a>>,
-    breaches: &mut Breaches<'a>,
+fn check_get_response<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    response: QuorumEventRef<'a>,
+    done: &'a QuorumCompletion,
+    get: Option<PendingGet<'a>>,
+    violations: &mut QuorumViolations<'a>,
 ) {
-    let (r, key) = (answer.settings().r, &done.key);
-    let tell_both = move || {
-        get.map(|get| get.sight)
+    let (r, key) = (response.settings().r, &done.key);
+    let evidence = move || {
+        get.map(|get| get.event_ref)
             .into_iter()
-            .chain([answer])
-            .map(|sight| scene.tell(sight))
+            .chain([response])
+            .map(|event_ref| context.format_evidence(event_ref))
             .collect()
     };
     let replies = get.map_or(&[][..], |get| get.replies);
-    let n_replies = n_nodes(replies.iter());
+    let n_replies = count_distinct_nodes(replies.iter());
     let newest = replies.iter().filter_map(|reply| reply.version.as_ref()).max();
     if n_replies < r {
-        breaches.add(answer, move || {
+        violations.add(response, move || {
             let nodes = if n_replies == 1 { "node" } else { "nodes" };
             let message = format!(
                 "a get of key `{key}` completed with replies from only {n_replies} {nodes}, \
                  although R={r}"
             );
-            (message, tell_both())
+            (message, evidence())
         });
     } else if done.version.as_ref() != newest {
-        breaches.add(answer, move || {
-            let word = |version: Option<_>| {
+        violations.add(response, move || {
+            let describe = |version: Option<_>| {
                 version.map_or_else(|| "nothing".into(), |version| format!("version {version}"))
             };
-            let (returned, newest) = (word(done.version.as_ref()), word(newest));
+            let (returned, newest) = (describe(done.version.as_ref()), describe(newest));
             let message = format!(
                 "a get of key `{key}` returned {returned}, but the newest version in the \
                  replicas' replies was {newest}"
             );
-            (message, tell_both())
+            (message, evidence())
         });
     } else if let (Some(get), Some(newest)) = (get, newest) {
-        check_write_back(scene, answer, done, (get, newest), breaches);
+        check_write_back(context, response, done, (get, newest), violations);
     }
 }
 
 fn check_write_back<'a>(
-    scene: &'a Scene<'a>,
-    answer: Sight<'a>,
-    done: &'a Done,
-    (get, newest): (Open<'a>, &'a Version),
-    breaches: &mut Breaches<'a>,
+    context: &'a QuorumTraceContext<'a>,
+    response: QuorumEventRef<'a>,
+    done: &'a QuorumCompletion,
+    (get, newest): (PendingGet<'a>, &'a TraceVersion),
+    violations: &mut QuorumViolations<'a>,
 ) {
-    let settings = answer.settings();
-    let n_holders =
-        n_nodes(get.replies.iter().filter(|reply| reply.version.as_ref() == Some(newest)));
-    let is_due = settings.write_back && n_holders < settings.holders_enough();
-    if !is_due && get.write_back != Some(true) {
+    let settings = response.settings();
+    let n_holders = count_distinct_nodes(
+        get.replies.iter().filter(|reply| reply.version.as_ref() == Some(newest)),
+    );
+    let needs_write_back = settings.write_back && n_holders < settings.holders_to_skip_write_back();
+    if !needs_write_back && get.write_back != Some(true) {
         return;
     }
-    let n_durable = durable_acks(scene, answer, done, newest).len() as u64;
+    let n_durable = durable_acks(context, response, done, newest).len() as u64;
     if n_durable < settings.w {
-        breaches.add(answer, move || {
+        violations.add(response, move || {
             let message = format!(
                 "a get of key `{}` returned version {newest} before the write-back was complete: \
                  {n_holders} of the {} replicas that replied had that version, and the write-back \
                  needed W={} durable copies but had only {n_durable}",
                 done.key,
-                n_nodes(get.replies.iter()),
+                count_distinct_nodes(get.replies.iter()),
                 settings.w
             );
-            let get = scene.tell(get.sight);
-            (message, [get].into_iter().chain(unbacked(scene, answer, done, newest)).collect())
+            let get = context.format_evidence(get.event_ref);
+            (
+                message,
+                [get]
+                    .into_iter()
+                    .chain(describe_non_durable_acks(context, response, done, newest))
+                    .collect(),
+            )
         });
     }
 }
 
-fn n_nodes<'a>(replies: impl Iterator<Item = &'a Reply>) -> u64 {
+fn count_distinct_nodes<'a>(replies: impl Iterator<Item = &'a ReplicaReadReply>) -> u64 {
     replies.map(|reply| &reply.node).collect::<BTreeSet<_>>().len() as u64
 }

@@ -2,30 +2,31 @@
 
 use rustc_hash::FxHashMap;
 
-use super::breaches::Breaches;
-use super::event::{Name, Version, What};
-use super::scene::{Scene, Sight};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{InternedName, QuorumEventKind, TraceVersion};
+use super::violations::QuorumViolations;
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
     // Never iterated, so the hash order cannot affect the result.
-    let mut first: FxHashMap<(&Name, &Version), (&Name, Sight<'a>)> = FxHashMap::default();
-    for sight in scene.sights() {
-        let (What::Assign { key, version, value, .. } | What::Put { key, version, value, .. }) =
-            &sight.event.what
+    let mut first: FxHashMap<(&InternedName, &TraceVersion), (&InternedName, QuorumEventRef<'a>)> =
+        FxHashMap::default();
+    for event_ref in context.events() {
+        let (QuorumEventKind::Assign { key, version, value, .. }
+        | QuorumEventKind::Put { key, version, value, .. }) = &event_ref.event.kind
         else {
             continue;
         };
-        let (expected, seen) = *first.entry((key, version)).or_insert((value, sight));
+        let (expected, seen) = *first.entry((key, version)).or_insert((value, event_ref));
         if expected != value {
-            breaches.add(sight, move || {
+            violations.add(event_ref, move || {
                 let message = format!(
                     "version {version} of key `{key}` has two different values, `{expected}` and \
                      `{value}`"
                 );
-                (message, vec![scene.tell(seen), scene.tell(sight)])
+                (message, vec![context.format_evidence(seen), context.format_evidence(event_ref)])
             });
         }
     }
-    breaches
+    violations
 }

@@ -5,37 +5,42 @@
 
 use std::collections::BTreeMap;
 
-use super::breaches::Breaches;
-use super::event::{Function, Name, Version, What};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{InternedName, QuorumEventKind, QuorumFunction, TraceVersion};
 use super::read::NodeTrace;
-use super::scene::{Scene, Sight};
+use super::violations::QuorumViolations;
 
-pub(super) fn check<'a>(scene: &'a Scene<'a>) -> Breaches<'a> {
-    let mut breaches = Breaches::default();
-    for trace in scene.traces() {
-        check_node(scene, trace, &mut breaches);
+pub(super) fn check<'a>(context: &'a QuorumTraceContext<'a>) -> QuorumViolations<'a> {
+    let mut violations = QuorumViolations::default();
+    for trace in context.traces() {
+        check_node(context, trace, &mut violations);
     }
-    breaches
+    violations
 }
 
-fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Breaches<'a>) {
-    let mut assigned: BTreeMap<u64, (&Name, &Version, Sight<'a>)> = BTreeMap::new();
+fn check_node<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    trace: &'a NodeTrace,
+    violations: &mut QuorumViolations<'a>,
+) {
+    let mut assigned: BTreeMap<u64, (&InternedName, &TraceVersion, QuorumEventRef<'a>)> =
+        BTreeMap::new();
     for event in &trace.events {
-        let sight = Sight { trace, event };
-        let (op, key, version) = match &event.what {
+        let event_ref = QuorumEventRef { trace, event };
+        let (op, key, version) = match &event.kind {
             // Operation numbers restart in each incarnation.
-            What::Start => {
+            QuorumEventKind::Start => {
                 assigned.clear();
                 continue;
             }
-            What::Assign { op, key, version, .. } => {
-                let first = *assigned.entry(*op).or_insert((key, version, sight));
+            QuorumEventKind::Assign { op, key, version, .. } => {
+                let first = *assigned.entry(*op).or_insert((key, version, event_ref));
                 if (first.0, first.1) == (key, version) {
                     continue;
                 }
                 (op, key, version)
             }
-            What::Done(done) if done.f == Function::Put => match &done.version {
+            QuorumEventKind::Done(done) if done.f == QuorumFunction::Put => match &done.version {
                 Some(version) => (&done.op, &done.key, version),
                 None => continue,
             },
@@ -43,12 +48,12 @@ fn check_node<'a>(scene: &'a Scene<'a>, trace: &'a NodeTrace, breaches: &mut Bre
         };
         let Some((first_key, first, at)) = assigned.get(op).copied() else { continue };
         if (first_key, first) != (key, version) {
-            breaches.add(sight, move || {
+            violations.add(event_ref, move || {
                 let message = format!(
                     "one put has two different versions: {first} of key `{first_key}` and \
                      {version} of key `{key}`"
                 );
-                (message, vec![scene.tell(at), scene.tell(sight)])
+                (message, vec![context.format_evidence(at), context.format_evidence(event_ref)])
             });
         }
     }

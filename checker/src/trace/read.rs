@@ -4,23 +4,25 @@ use std::io::{self, BufRead, Read};
 
 use super::envelope::{SequenceValidator, check_node, host_time_ns};
 use super::error::{TraceError, TraceErrorKind};
-use super::event::{Event, Heard, Life, Name, What};
-use super::line::{self, Names};
-use super::raft::event::Told;
+use super::event::{
+    InternedName, QuorumEventKind, QuorumIncarnation, QuorumTraceEvent, QuorumTraceInput,
+};
+use super::line::{self, QuorumNameInterner};
+use super::raft::event::RaftEventHeader;
 use crate::history::read::LINE_BYTES_MAX;
 
 /// The events of one node, up to the first unreadable line.
 #[derive(Debug)]
 pub(super) struct NodeTrace {
-    pub(super) node: Name,
-    pub(super) lives: Vec<Life>,
-    pub(super) events: Vec<Event>,
+    pub(super) node: InternedName,
+    pub(super) incarnations: Vec<QuorumIncarnation>,
+    pub(super) events: Vec<QuorumTraceEvent>,
     /// The error that stopped reading, if any.
     pub(super) error: Option<TraceError>,
 }
 
 /// The parser state for one node's trace file.
-struct Reader {
+struct NodeTraceReader {
     trace: NodeTrace,
     sequence: SequenceValidator,
     /// Offset of the monotonic clock in the current incarnation.
@@ -28,22 +30,22 @@ struct Reader {
 }
 
 impl NodeTrace {
-    fn empty(node: Name) -> NodeTrace {
-        NodeTrace { node, lives: Vec::new(), events: Vec::new(), error: None }
+    fn empty(node: InternedName) -> NodeTrace {
+        NodeTrace { node, incarnations: Vec::new(), events: Vec::new(), error: None }
     }
 
     /// Builds a trace from in-memory events, one per line that the node would have written. The
     /// payload is `None` for a line that no rule uses.
-    pub(super) fn of_values(
-        node: Name,
-        told: impl IntoIterator<Item = (Told, Option<Heard>)>,
+    pub(super) fn from_events(
+        node: InternedName,
+        events: impl IntoIterator<Item = (RaftEventHeader, Option<QuorumTraceInput>)>,
     ) -> NodeTrace {
-        let told = told.into_iter();
+        let events = events.into_iter();
         let mut trace = NodeTrace::empty(node);
-        trace.events.reserve(told.size_hint().0);
-        for (line, (told, heard)) in (1..).zip(told) {
-            if let Some(heard) = heard {
-                trace.push(line, told, heard);
+        trace.events.reserve(events.size_hint().0);
+        for (line, (events, payload)) in (1..).zip(events) {
+            if let Some(payload) = payload {
+                trace.push(line, events, payload);
             }
         }
         trace
@@ -51,48 +53,56 @@ impl NodeTrace {
 
     /// Appends an event. A start event also begins a new incarnation.
     #[inline]
-    fn push(&mut self, line: u64, told: Told, heard: Heard) {
+    fn push(&mut self, line: u64, told: RaftEventHeader, heard: QuorumTraceInput) {
         let what = match heard {
-            Heard::Start(settings) => {
-                self.lives.push(Life { incarnation: told.incarnation, settings });
-                What::Start
+            QuorumTraceInput::Start(settings) => {
+                self.incarnations
+                    .push(QuorumIncarnation { incarnation: told.incarnation, settings });
+                QuorumEventKind::Start
             }
-            Heard::Then(what) => what,
+            QuorumTraceInput::Then(what) => what,
         };
-        let life = self.lives.len().checked_sub(1).expect("a life begins with its start");
-        let Told { mono_ns, lamport, .. } = told;
-        self.events.push(Event { line, life, mono_ns, lamport, what });
+        let life = self.incarnations.len().checked_sub(1).expect("a life begins with its start");
+        let RaftEventHeader { mono_ns, lamport, .. } = told;
+        self.events.push(QuorumTraceEvent {
+            line,
+            incarnation_index: life,
+            mono_ns,
+            lamport,
+            kind: what,
+        });
     }
 
     /// Reads a node's trace. An I/O or parse error ends the trace and is stored in `error`.
     pub(super) fn read(
-        node: Name,
+        node: InternedName,
         source: io::Result<impl BufRead>,
-        names: &mut Names,
+        names: &mut QuorumNameInterner,
     ) -> NodeTrace {
         let sequence = SequenceValidator::default();
-        let mut reader = Reader { trace: NodeTrace::empty(node), sequence, mono_offset_ns: 0 };
-        let mut number = 1;
+        let mut reader =
+            NodeTraceReader { trace: NodeTrace::empty(node), sequence, mono_offset_ns: 0 };
+        let mut line_number = 1;
         let read = source
             .map_err(TraceErrorKind::from)
-            .and_then(|source| reader.take_all(source, &mut number, names));
-        reader.trace.error = read.err().map(|kind| TraceError { line: number, kind });
+            .and_then(|source| reader.parse_lines(source, &mut line_number, names));
+        reader.trace.error = read.err().map(|kind| TraceError { line: line_number, kind });
         reader.trace
     }
 
     /// Returns the incarnation that emitted `event`.
-    pub(super) fn life(&self, event: &Event) -> &Life {
-        &self.lives[event.life]
+    pub(super) fn incarnation_of(&self, event: &QuorumTraceEvent) -> &QuorumIncarnation {
+        &self.incarnations[event.incarnation_index]
     }
 }
 
-impl Reader {
+impl NodeTraceReader {
     /// Parses all newline-terminated lines. On error, `line_number` identifies the offending line.
-    fn take_all(
+    fn parse_lines(
         &mut self,
         mut source: impl BufRead,
-        number: &mut u64,
-        names: &mut Names,
+        line_number: &mut u64,
+        names: &mut QuorumNameInterner,
     ) -> Result<(), TraceErrorKind> {
         let mut line = Vec::new();
         // Allow one extra byte for the newline.
@@ -107,25 +117,35 @@ impl Reader {
                     Ok(())
                 };
             }
-            self.take(&line, *number, names)?;
-            *number += 1;
+            self.parse_line(&line, *line_number, names)?;
+            *line_number += 1;
         }
     }
 
-    fn take(&mut self, line: &[u8], number: u64, names: &mut Names) -> Result<(), TraceErrorKind> {
-        let envelope = line::envelope(line)?;
+    fn parse_line(
+        &mut self,
+        line: &[u8],
+        line_number: u64,
+        names: &mut QuorumNameInterner,
+    ) -> Result<(), TraceErrorKind> {
+        let envelope = line::parse_header(line)?;
         check_node(&envelope.node, &self.trace.node)?;
-        let line::Envelope { incarnation, seq, lamport, .. } = envelope;
+        let line::QuorumLineHeader { incarnation, seq, lamport, .. } = envelope;
         let heard = if self.sequence.advance((incarnation, seq), || Ok(envelope.kind == "start"))? {
-            let (settings, mono_offset_ns) = line::start(line, names)?;
+            let (settings, mono_offset_ns) = line::parse_start(line, names)?;
             self.mono_offset_ns = mono_offset_ns;
-            Some(Heard::Start(settings))
+            Some(QuorumTraceInput::Start(settings))
         } else {
-            line::what(line, &envelope, self.mono_offset_ns, names)?.map(Heard::Then)
+            line::parse_event(line, &envelope, self.mono_offset_ns, names)?
+                .map(QuorumTraceInput::Then)
         };
         if let Some(heard) = heard {
             let mono_ns = host_time_ns(envelope.mono_ns, self.mono_offset_ns);
-            self.trace.push(number, Told { incarnation, seq, mono_ns, lamport }, heard);
+            self.trace.push(
+                line_number,
+                RaftEventHeader { incarnation, seq, mono_ns, lamport },
+                heard,
+            );
         }
         Ok(())
     }

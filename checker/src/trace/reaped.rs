@@ -9,21 +9,21 @@
 
 use std::collections::BTreeMap;
 
-use super::breaches::Breaches;
-use super::event::{Event, Vector, Version, What, covers};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, covers};
 use super::read::NodeTrace;
-use super::scene::{Scene, Sight};
+use super::violations::QuorumViolations;
 
 /// The newest garbage-collected tombstone of a key.
-struct Reaped<'a> {
-    version: &'a Version,
+struct ReapedTombstone<'a> {
+    version: &'a TraceVersion,
     /// The version vector of the tombstone, if known.
-    vector: Option<&'a Vector>,
-    event: &'a Event,
+    vector: Option<&'a TraceVersionVector>,
+    event: &'a QuorumTraceEvent,
 }
 
-impl Reaped<'_> {
-    fn had_replaced(&self, version: &Version, vector: &Vector) -> bool {
+impl ReapedTombstone<'_> {
+    fn supersedes(&self, version: &TraceVersion, vector: &TraceVersionVector) -> bool {
         if vector.is_empty() {
             version < self.version
         } else {
@@ -33,36 +33,40 @@ impl Reaped<'_> {
 }
 
 pub(super) fn check_node<'a>(
-    scene: &'a Scene<'a>,
+    context: &'a QuorumTraceContext<'a>,
     trace: &'a NodeTrace,
-    breaches: &mut Breaches<'a>,
+    violations: &mut QuorumViolations<'a>,
 ) {
-    let mut taken_last: BTreeMap<&str, (&Version, &Vector)> = BTreeMap::new();
-    let mut reaped: BTreeMap<&str, Reaped<'a>> = BTreeMap::new();
+    let mut last_put: BTreeMap<&str, (&TraceVersion, &TraceVersionVector)> = BTreeMap::new();
+    let mut reaped: BTreeMap<&str, ReapedTombstone<'a>> = BTreeMap::new();
     for event in &trace.events {
-        let sight = Sight { trace, event };
-        match &event.what {
-            What::Reap { key, version, .. } if sight.settings().reaps_safely => {
-                let last = taken_last.get(key.as_ref()).filter(|(last, _)| *last == version);
+        let event_ref = QuorumEventRef { trace, event };
+        match &event.kind {
+            QuorumEventKind::Reap { key, version, .. } if event_ref.settings().reaps_safely => {
+                let last = last_put.get(key.as_ref()).filter(|(last, _)| *last == version);
                 let vector = last.map(|(_, vector)| *vector);
                 if reaped.get(key.as_ref()).is_none_or(|before| before.version < version) {
-                    reaped.insert(key, Reaped { version, vector, event });
+                    reaped.insert(key, ReapedTombstone { version, vector, event });
                 }
             }
-            What::Put { key, version, vector, .. } => {
-                taken_last.insert(key, (version, vector));
+            QuorumEventKind::Put { key, version, vector, .. } => {
+                last_put.insert(key, (version, vector));
                 if let Some(gone) = reaped.get(key.as_ref())
-                    && gone.had_replaced(version, vector)
+                    && gone.supersedes(version, vector)
                 {
-                    let (reap, tombstone) = (Sight { trace, event: gone.event }, gone.version);
-                    breaches.add(sight, move || {
+                    let (reap, tombstone) =
+                        (QuorumEventRef { trace, event: gone.event }, gone.version);
+                    violations.add(event_ref, move || {
                         let message = format!(
                             "a deleted value came back: {} accepted version {version} of key \
                              `{key}` after the tombstone {tombstone}, which superseded that \
                              version, had been garbage-collected",
                             trace.node
                         );
-                        (message, vec![scene.tell(reap), scene.tell(sight)])
+                        (
+                            message,
+                            vec![context.format_evidence(reap), context.format_evidence(event_ref)],
+                        )
                     });
                 }
             }

@@ -8,93 +8,95 @@
 
 use std::collections::BTreeMap;
 
-use super::breaches::Breaches;
-use super::event::{Event, Vector, Version, What, covers};
+use super::context::{QuorumEventRef, QuorumTraceContext};
+use super::event::{QuorumEventKind, QuorumTraceEvent, TraceVersion, TraceVersionVector, covers};
 use super::read::NodeTrace;
-use super::scene::{Scene, Sight};
+use super::violations::QuorumViolations;
 
 /// The concurrent values that a replica holds for one key.
-type Siblings<'a> = Vec<(&'a Version, &'a Vector, &'a Event)>;
+type Siblings<'a> = Vec<(&'a TraceVersion, &'a TraceVersionVector, &'a QuorumTraceEvent)>;
 
 pub(super) fn check_node<'a>(
-    scene: &'a Scene<'a>,
+    context: &'a QuorumTraceContext<'a>,
     trace: &'a NodeTrace,
-    breaches: &mut Breaches<'a>,
+    violations: &mut QuorumViolations<'a>,
 ) {
     let mut held: BTreeMap<&str, Siblings<'a>> = BTreeMap::new();
     // Values held by earlier incarnations, kept until the current one finishes log replay.
     let mut former: BTreeMap<&str, Siblings<'a>> = BTreeMap::new();
     for event in &trace.events {
-        let sight = Sight { trace, event };
+        let event_ref = QuorumEventRef { trace, event };
         let is_replay = matches!(
-            &event.what,
-            What::Start | What::Put { replayed: true, .. } | What::Reap { replayed: true, .. }
+            &event.kind,
+            QuorumEventKind::Start
+                | QuorumEventKind::Put { replayed: true, .. }
+                | QuorumEventKind::Reap { replayed: true, .. }
         );
         if !is_replay && !former.is_empty() {
-            check_found(scene, sight, &held, std::mem::take(&mut former), breaches);
+            check_recovered(context, event_ref, &held, std::mem::take(&mut former), violations);
         }
-        match &event.what {
+        match &event.kind {
             // An incarnation that was killed during log replay has not lost the unreplayed values.
-            What::Start => former.extend(std::mem::take(&mut held)),
-            What::Reap { key, .. } => {
+            QuorumEventKind::Start => former.extend(std::mem::take(&mut held)),
+            QuorumEventKind::Reap { key, .. } => {
                 held.remove(key.as_ref());
                 former.remove(key.as_ref());
             }
-            What::Put { key, version, vector, .. } if !vector.is_empty() => {
+            QuorumEventKind::Put { key, version, vector, .. } if !vector.is_empty() => {
                 let siblings = held.entry(key).or_default();
-                take(scene, sight, (version, vector), siblings, breaches);
+                check_put(context, event_ref, (version, vector), siblings, violations);
             }
             _ => {}
         }
     }
 }
 
-fn take<'a>(
-    scene: &'a Scene<'a>,
-    sight: Sight<'a>,
-    (version, vector): (&'a Version, &'a Vector),
+fn check_put<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    event_ref: QuorumEventRef<'a>,
+    (version, vector): (&'a TraceVersion, &'a TraceVersionVector),
     siblings: &mut Siblings<'a>,
-    breaches: &mut Breaches<'a>,
+    violations: &mut QuorumViolations<'a>,
 ) {
     let replaced_by =
         siblings.iter().find(|(_, other, _)| covers(other, vector) && *other != vector).copied();
     if let Some((newer, _, event)) = replaced_by {
-        breaches.add(sight, move || {
+        violations.add(event_ref, move || {
             let message = format!(
                 "{} accepted version {version}, although it already held {newer}, which \
                  supersedes that version",
-                sight.trace.node
+                event_ref.trace.node
             );
-            let held = Sight { event, ..sight };
-            (message, vec![scene.tell(held), scene.tell(sight)])
+            let held = QuorumEventRef { event, ..event_ref };
+            (message, vec![context.format_evidence(held), context.format_evidence(event_ref)])
         });
         return;
     }
     siblings.retain(|(_, other, _)| !covers(vector, other));
-    siblings.push((version, vector, sight.event));
+    siblings.push((version, vector, event_ref.event));
 }
 
-fn check_found<'a>(
-    scene: &'a Scene<'a>,
-    sight: Sight<'a>,
-    found: &BTreeMap<&str, Siblings<'a>>,
+fn check_recovered<'a>(
+    context: &'a QuorumTraceContext<'a>,
+    event_ref: QuorumEventRef<'a>,
+    recovered: &BTreeMap<&str, Siblings<'a>>,
     former: BTreeMap<&'a str, Siblings<'a>>,
-    breaches: &mut Breaches<'a>,
+    violations: &mut QuorumViolations<'a>,
 ) {
     for (key, siblings) in former {
-        let found = found.get(key).map_or(&[][..], Vec::as_slice);
+        let recovered = recovered.get(key).map_or(&[][..], Vec::as_slice);
         let lost = siblings
             .into_iter()
-            .find(|(_, vector, _)| !found.iter().any(|(_, other, _)| covers(other, vector)));
+            .find(|(_, vector, _)| !recovered.iter().any(|(_, other, _)| covers(other, vector)));
         if let Some((version, _, event)) = lost {
-            breaches.add(sight, move || {
-                let node = &sight.trace.node;
+            violations.add(event_ref, move || {
+                let node = &event_ref.trace.node;
                 let message = format!(
                     "{node} lost version {version} of key `{key}` in a restart, and recovered no \
                      version that supersedes it"
                 );
-                let held = Sight { event, ..sight };
-                (message, vec![scene.tell(held)])
+                let held = QuorumEventRef { event, ..event_ref };
+                (message, vec![context.format_evidence(held)])
             });
         }
     }

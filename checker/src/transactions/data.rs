@@ -8,51 +8,54 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::interned::Texts;
-use super::open::script::Script;
-use super::times::sessions;
+use super::ambiguous::extended::ExtendedOps;
+use super::interned::TxnStringInterner;
+use super::precedence::assign_sessions;
 pub use crate::history::operation::Outcome;
 use crate::history::value_text::REAL_NULL;
 
 /// An interned key of a transaction history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(pub(super) u32);
+pub struct TxnKey(pub(super) u32);
 
 /// An interned value. A small integer is stored as itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Value(pub(super) u32);
+pub struct TxnValue(pub(super) u32);
 
-impl Value {
+impl TxnValue {
     /// Ids from this one up refer to interned strings.
-    const TEXTS: u32 = 1 << 31;
+    const FIRST_STRING_ID: u32 = 1 << 31;
 
     /// Placeholder for a list element that no read observed.
-    pub(super) const UNSEEN: Value = Value(u32::MAX);
+    pub(super) const UNOBSERVED: TxnValue = TxnValue(u32::MAX);
 
     /// Returns the value for an integer below 2³¹, or `None` for a larger one, which must be
     /// interned.
-    pub fn small(number: u64) -> Option<Value> {
-        u32::try_from(number).ok().filter(|number| *number < Value::TEXTS).map(Value)
+    pub fn small(number: u64) -> Option<TxnValue> {
+        u32::try_from(number)
+            .ok()
+            .filter(|number| *number < TxnValue::FIRST_STRING_ID)
+            .map(TxnValue)
     }
 }
 
 /// One read, write or append within a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
-    Append(Value),
-    Write(Value),
+pub(super) enum MicroOp {
+    Append(TxnValue),
+    Write(TxnValue),
     /// A read that observed a prefix of this length of the key's longest list.
-    ReadFirst(u32),
+    ReadPrefix(u32),
     /// A read that observed a list that is not such a prefix, as an index into `divergent_lists`.
-    ReadOther(u32),
-    ReadValue(Value),
+    ReadDivergent(u32),
+    ReadValue(TxnValue),
     /// A read of null, which also represents the empty list.
-    ReadNothing,
+    ReadNull,
 }
 
 /// A [`MicroOp`] and its key, packed into eight bytes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Packed {
+pub(super) struct PackedMicroOp {
     kind_and_key: u32,
     value: u32,
 }
@@ -60,31 +63,31 @@ pub(super) struct Packed {
 /// Number of low bits of [`PackedMicroOp::kind_and_key`] that hold the key.
 const KEY_BITS: u32 = 29;
 
-impl Packed {
-    pub(super) fn new(key: Key, step: Step) -> Packed {
-        let (kind, value) = match step {
-            Step::Append(value) => (0, value.0),
-            Step::Write(value) => (1, value.0),
-            Step::ReadFirst(length) => (2, length),
-            Step::ReadOther(place) => (3, place),
-            Step::ReadValue(value) => (4, value.0),
-            Step::ReadNothing => (5, 0),
+impl PackedMicroOp {
+    pub(super) fn new(key: TxnKey, op: MicroOp) -> PackedMicroOp {
+        let (kind, value) = match op {
+            MicroOp::Append(value) => (0, value.0),
+            MicroOp::Write(value) => (1, value.0),
+            MicroOp::ReadPrefix(length) => (2, length),
+            MicroOp::ReadDivergent(index) => (3, index),
+            MicroOp::ReadValue(value) => (4, value.0),
+            MicroOp::ReadNull => (5, 0),
         };
-        Packed { kind_and_key: kind << KEY_BITS | key.0, value }
+        PackedMicroOp { kind_and_key: kind << KEY_BITS | key.0, value }
     }
 
-    pub(super) fn key(self) -> Key {
-        Key(self.kind_and_key & ((1 << KEY_BITS) - 1))
+    pub(super) fn key(self) -> TxnKey {
+        TxnKey(self.kind_and_key & ((1 << KEY_BITS) - 1))
     }
 
-    pub(super) fn step(self) -> Step {
+    pub(super) fn op(self) -> MicroOp {
         match self.kind_and_key >> KEY_BITS {
-            0 => Step::Append(Value(self.value)),
-            1 => Step::Write(Value(self.value)),
-            2 => Step::ReadFirst(self.value),
-            3 => Step::ReadOther(self.value),
-            4 => Step::ReadValue(Value(self.value)),
-            _ => Step::ReadNothing,
+            0 => MicroOp::Append(TxnValue(self.value)),
+            1 => MicroOp::Write(TxnValue(self.value)),
+            2 => MicroOp::ReadPrefix(self.value),
+            3 => MicroOp::ReadDivergent(self.value),
+            4 => MicroOp::ReadValue(TxnValue(self.value)),
+            _ => MicroOp::ReadNull,
         }
     }
 }
@@ -102,53 +105,53 @@ pub struct Transaction {
     pub lines: [u32; 2],
     /// Whether the transaction committed, aborted or is indeterminate.
     pub outcome: Outcome,
-    pub(super) steps: [u32; 2],
+    pub(super) op_range: [u32; 2],
 }
 
 /// The result of a read within a transaction.
 #[derive(Debug, Clone, Copy)]
-pub enum Seen<'a> {
+pub enum TxnReadResult<'a> {
     /// Null: an unwritten register, or an empty list.
     Nothing,
     /// The value of a register.
-    Value(Value),
+    Value(TxnValue),
     /// The elements of a list, oldest first.
-    List(&'a [Value]),
+    List(&'a [TxnValue]),
 }
 
 /// All transactions of a history, in invocation order.
 #[derive(Debug, Clone, Default)]
-pub struct Transactions {
+pub struct TxnHistory {
     pub(super) transactions: Vec<Transaction>,
-    pub(super) steps: Vec<Packed>,
+    pub(super) micro_ops: Vec<PackedMicroOp>,
     /// For each key, the longest list that a read observed; empty for registers.
-    pub(super) lists: Vec<Vec<Value>>,
+    pub(super) longest_lists: Vec<Vec<TxnValue>>,
     /// Observed lists that are not a prefix of their key's longest list.
-    pub(super) others: Vec<Box<[Value]>>,
+    pub(super) divergent_lists: Vec<Box<[TxnValue]>>,
     /// For each divergent list that is a prefix apart from aborted elements, the first such
     /// element.
-    pub(super) undone: FxHashMap<u32, Value>,
-    keys: Texts,
-    texts: Texts,
+    pub(super) first_aborted: FxHashMap<u32, TxnValue>,
+    keys: TxnStringInterner,
+    string_values: TxnStringInterner,
     /// The maximum difference between two clock readings taken at the same instant.
     pub(super) clock_error_ns: u64,
     /// Whether all registers and lists are known to start empty.
-    pub(super) begins_empty: bool,
-    /// The [session](super::times::assign_sessions) of each transaction.
+    pub(super) starts_empty: bool,
+    /// The [session](super::precedence::assign_sessions) of each transaction.
     pub(super) sessions: Vec<u32>,
     /// The initial value of registers as written in the file, unless it is null.
     initial: Option<Box<str>>,
     /// The id that represents null, if null occurs as a value.
-    null: Option<Value>,
+    null: Option<TxnValue>,
     /// The complete operations, if the history has more than reads, writes and appends. The fields
     /// above omit those other operations.
-    pub(super) script: Option<Arc<Script>>,
+    pub(super) extended_ops: Option<Arc<ExtendedOps>>,
 }
 
 /// Why a history cannot be checked as transactions. Messages are lower case, without a full stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum Refused {
+pub enum TxnHistoryError {
     /// A key is both a register and a list.
     #[error("key `{0}` is used both as a register (write) and as a list (append)")]
     MixedKey(String),
@@ -166,7 +169,7 @@ pub enum Refused {
     TooMany,
 }
 
-impl Transactions {
+impl TxnHistory {
     /// Returns the number of transactions.
     pub fn len(&self) -> usize {
         self.transactions.len()
@@ -178,96 +181,106 @@ impl Transactions {
     }
 
     /// Returns the transaction at `index` in invocation order.
-    pub fn get(&self, place: usize) -> Option<&Transaction> {
-        self.transactions.get(place)
+    pub fn get(&self, index: usize) -> Option<&Transaction> {
+        self.transactions.get(index)
     }
 
     /// Returns whether any transaction contains an increment.
-    pub(crate) fn has_additions(&self) -> bool {
-        self.script.as_ref().is_some_and(|script| script.has_additions())
+    pub(crate) fn has_increments(&self) -> bool {
+        self.extended_ops.as_ref().is_some_and(|ops| ops.has_increments())
     }
 
     /// Resolves increments whose response could be either the delta or the counter's value. If
     /// `results` is true, such responses are counter values; otherwise all increment responses are
     /// ignored.
-    pub fn with_additions_as(mut self, results: bool) -> Transactions {
-        let Some(script) = &self.script else { return self };
-        let script = if results { script.read_as(true) } else { Some(script.without_results()) };
-        self.script = script.map(Arc::new).or(self.script);
+    pub fn with_increment_results(mut self, results: bool) -> TxnHistory {
+        let Some(ops) = &self.extended_ops else { return self };
+        let ops = if results {
+            ops.resolve_increment_results(true)
+        } else {
+            Some(ops.without_increment_results())
+        };
+        self.extended_ops = ops.map(Arc::new).or(self.extended_ops);
         self
     }
 
     /// Returns a copy in which increments are taken to return the old value, like fetch-and-add.
     /// Returns `None` if no increment returned a value.
-    pub(super) fn with_found_numbers(&self) -> Option<Transactions> {
-        let script = self.script.as_ref()?.with_found_numbers()?;
-        Some(Transactions { script: Some(script.into()), ..self.clone() })
+    pub(super) fn with_fetch_and_add(&self) -> Option<TxnHistory> {
+        let ops = self.extended_ops.as_ref()?.with_fetch_and_add()?;
+        Some(TxnHistory { extended_ops: Some(ops.into()), ..self.clone() })
     }
 
     /// Returns whether the transaction at `index` contains a read.
-    pub(crate) fn has_read(&self, place: usize) -> bool {
-        let changes = |packed: &Packed| matches!(packed.step(), Step::Append(_) | Step::Write(_));
-        !self.steps(place as u32).iter().all(changes)
+    pub(crate) fn has_read(&self, index: usize) -> bool {
+        let changes =
+            |packed: &PackedMicroOp| matches!(packed.op(), MicroOp::Append(_) | MicroOp::Write(_));
+        !self.ops_of(index as u32).iter().all(changes)
     }
 
-    pub(super) fn steps(&self, place: u32) -> &[Packed] {
-        let [begin, end] = self.transactions[place as usize].steps;
-        &self.steps[begin as usize..end as usize]
+    pub(super) fn ops_of(&self, index: u32) -> &[PackedMicroOp] {
+        let [begin, end] = self.transactions[index as usize].op_range;
+        &self.micro_ops[begin as usize..end as usize]
     }
 
     pub(super) fn n_keys(&self) -> usize {
-        self.lists.len()
+        self.longest_lists.len()
     }
 
     /// Returns the name under which `key` was interned.
-    pub fn key_name(&self, key: Key) -> &str {
-        self.keys.text(key.0)
+    pub fn key_name(&self, key: TxnKey) -> &str {
+        self.keys.resolve(key.0)
     }
 
     /// Returns the text of a value as written in the file.
-    pub fn value_text(&self, value: Value) -> String {
-        match value.0.checked_sub(Value::TEXTS) {
+    pub fn value_text(&self, value: TxnValue) -> String {
+        match value.0.checked_sub(TxnValue::FIRST_STRING_ID) {
             // An explicit null, in a history whose registers have a non-null initial value.
-            Some(place) if self.texts.text(place) == REAL_NULL => "null".to_owned(),
-            Some(place) => self.texts.text(place).to_owned(),
+            Some(index) if self.string_values.resolve(index) == REAL_NULL => "null".to_owned(),
+            Some(index) => self.string_values.resolve(index).to_owned(),
             None => value.0.to_string(),
         }
     }
 
     /// Returns all interned values with their text.
-    pub(super) fn text_values(&self) -> impl Iterator<Item = (Value, &str)> {
-        (0..self.texts.len()).map(|place| (Value(Value::TEXTS | place), self.texts.text(place)))
+    pub(super) fn text_values(&self) -> impl Iterator<Item = (TxnValue, &str)> {
+        (0..self.string_values.len()).map(|index| {
+            (TxnValue(TxnValue::FIRST_STRING_ID | index), self.string_values.resolve(index))
+        })
     }
 
     /// Returns the id of the integer `number`, if the history may contain it.
-    pub(super) fn find_value(&self, number: &str) -> Option<Value> {
-        let small = number.parse().ok().and_then(Value::small);
-        small.or_else(|| self.texts.find(number).map(|place| Value(Value::TEXTS | place)))
+    pub(super) fn find_value(&self, number: &str) -> Option<TxnValue> {
+        let small = number.parse().ok().and_then(TxnValue::small);
+        small.or_else(|| {
+            self.string_values.find(number).map(|index| TxnValue(TxnValue::FIRST_STRING_ID | index))
+        })
     }
 
     /// Returns whether `value` is null, the default initial value of a register.
-    pub(super) fn is_null(&self, value: Value) -> bool {
+    pub(super) fn is_null(&self, value: TxnValue) -> bool {
         self.null == Some(value)
     }
 
     /// Returns whether any transaction writes null to a register.
     pub(super) fn writes_null(&self) -> bool {
-        let is_it =
-            |packed: &Packed| matches!(packed.step(), Step::Write(value) if self.is_null(value));
-        self.null.is_some() && self.steps.iter().any(is_it)
+        let is_null_write = |packed: &PackedMicroOp| matches!(packed.op(), MicroOp::Write(value) if self.is_null(value));
+        self.null.is_some() && self.micro_ops.iter().any(is_null_write)
     }
 
     /// Returns the initial value of registers as text for messages.
-    pub(super) fn nothing_text(&self) -> &str {
+    pub(super) fn initial_text(&self) -> &str {
         self.initial.as_deref().unwrap_or("nothing")
     }
 
     /// Returns the list that `op` observed, or `None` if `op` is not a list read.
-    pub(super) fn list(&self, key: Key, step: Step) -> Option<&[Value]> {
-        match step {
-            Step::ReadFirst(length) => Some(&self.lists[key.0 as usize][..length as usize]),
-            Step::ReadOther(place) => Some(&self.others[place as usize]),
-            Step::ReadNothing => Some(&[]),
+    pub(super) fn observed_list(&self, key: TxnKey, op: MicroOp) -> Option<&[TxnValue]> {
+        match op {
+            MicroOp::ReadPrefix(length) => {
+                Some(&self.longest_lists[key.0 as usize][..length as usize])
+            }
+            MicroOp::ReadDivergent(index) => Some(&self.divergent_lists[index as usize]),
+            MicroOp::ReadNull => Some(&[]),
             _ => None,
         }
     }
@@ -275,168 +288,174 @@ impl Transactions {
 
 /// Builds a transaction history, one transaction at a time.
 #[derive(Debug, Clone, Default)]
-pub struct Builder {
-    made: Transactions,
+pub struct TxnHistoryBuilder {
+    history: TxnHistory,
     /// Index of the first micro-operation of the transaction being built.
-    begun: usize,
+    first_op: usize,
     /// Maps a process to its client, where several processes share one client.
     clients: FxHashMap<u64, u64>,
 }
 
-impl Builder {
+impl TxnHistoryBuilder {
     /// Creates an empty builder. `clock_error_ns` is the maximum difference between two clock
     /// readings taken at the same instant.
-    pub fn new(clock_error_ns: u64) -> Builder {
-        let made = Transactions { clock_error_ns, ..Transactions::default() };
-        Builder { made, ..Builder::default() }
+    pub fn new(clock_error_ns: u64) -> TxnHistoryBuilder {
+        let empty = TxnHistory { clock_error_ns, ..TxnHistory::default() };
+        TxnHistoryBuilder { history: empty, ..TxnHistoryBuilder::default() }
     }
 
     /// Creates an empty builder with the clock error and initial state of `history`.
-    pub(super) fn like(all: &Transactions) -> Builder {
-        let (begins_empty, initial) = (all.begins_empty, all.initial.clone());
-        let made = Transactions { begins_empty, initial, ..Transactions::default() };
-        Builder {
-            made: Transactions { clock_error_ns: all.clock_error_ns, ..made },
-            ..Builder::default()
+    pub(super) fn with_settings_of(history: &TxnHistory) -> TxnHistoryBuilder {
+        let (begins_empty, initial) = (history.starts_empty, history.initial.clone());
+        let empty = TxnHistory { starts_empty: begins_empty, initial, ..TxnHistory::default() };
+        TxnHistoryBuilder {
+            history: TxnHistory { clock_error_ns: history.clock_error_ns, ..empty },
+            ..TxnHistoryBuilder::default()
         }
     }
 
     /// Creates an empty builder with the settings and the key and value ids of `history`.
-    pub(super) fn with_names_of(all: &Transactions) -> Builder {
-        let mut builder = Builder::like(all);
-        let (keys, texts) = (all.keys.clone(), all.texts.clone());
-        builder.made = Transactions { keys, texts, ..builder.made };
-        builder.made.lists = vec![Vec::new(); all.n_keys()];
+    pub(super) fn with_names_of(history: &TxnHistory) -> TxnHistoryBuilder {
+        let mut builder = TxnHistoryBuilder::with_settings_of(history);
+        let (keys, texts) = (history.keys.clone(), history.string_values.clone());
+        builder.history = TxnHistory { keys, string_values: texts, ..builder.history };
+        builder.history.longest_lists = vec![Vec::new(); history.n_keys()];
         builder
     }
 
     pub(super) fn n_keys(&self) -> usize {
-        self.made.n_keys()
+        self.history.n_keys()
     }
 
     /// Returns the text of a value as written in the file.
-    pub(super) fn value_text(&self, value: Value) -> String {
-        self.made.value_text(value)
+    pub(super) fn value_text(&self, value: TxnValue) -> String {
+        self.history.value_text(value)
     }
 
-    pub(super) fn n_steps(&self) -> usize {
-        self.made.steps.len()
+    pub(super) fn n_ops(&self) -> usize {
+        self.history.micro_ops.len()
     }
 
     /// Attaches the complete operations of a history that has more than reads, writes and appends.
-    pub(super) fn script(&mut self, script: Script) {
-        self.made.script = Some(Arc::new(script));
+    pub(super) fn set_extended_ops(&mut self, ops: ExtendedOps) {
+        self.history.extended_ops = Some(Arc::new(ops));
     }
 
     /// Sets the initial value of registers, as written in the file.
-    pub(super) fn begins_with(&mut self, initial: &str) {
-        self.made.initial = Some(initial.into());
+    pub(super) fn set_initial_value(&mut self, initial: &str) {
+        self.history.initial = Some(initial.into());
     }
 
     /// Records that `process` belongs to the same client as process `first`.
-    pub(super) fn same_client(&mut self, process: u64, first: u64) {
+    pub(super) fn set_client(&mut self, process: u64, first: u64) {
         self.clients.insert(process, first);
     }
 
     /// Declares that all registers and lists start empty. Otherwise, a value that no transaction
     /// wrote may be an initial value.
-    pub fn begins_empty(&mut self) {
-        self.made.begins_empty = true;
+    pub fn assume_empty_start(&mut self) {
+        self.history.starts_empty = true;
     }
 
     /// Returns whether any of `keys` is written as a register.
-    pub(super) fn writes_any_of(&self, keys: &FxHashSet<Key>) -> bool {
-        let is_it = |packed: &Packed| {
-            matches!(packed.step(), Step::Write(_)) && keys.contains(&packed.key())
+    pub(super) fn writes_any_of(&self, keys: &FxHashSet<TxnKey>) -> bool {
+        let is_match = |packed: &PackedMicroOp| {
+            matches!(packed.op(), MicroOp::Write(_)) && keys.contains(&packed.key())
         };
-        !keys.is_empty() && self.made.steps.iter().any(is_it)
+        !keys.is_empty() && self.history.micro_ops.iter().any(is_match)
     }
 
     /// Returns the number of transactions added so far.
     pub(super) fn len(&self) -> usize {
-        self.made.transactions.len()
+        self.history.transactions.len()
     }
 
     /// Interns a key name.
-    pub fn key(&mut self, name: &str) -> Key {
-        let number = self.made.keys.number(name);
-        if number as usize == self.made.lists.len() {
-            self.made.lists.push(Vec::new());
+    pub fn key(&mut self, name: &str) -> TxnKey {
+        let number = self.history.keys.intern(name);
+        if number as usize == self.history.longest_lists.len() {
+            self.history.longest_lists.push(Vec::new());
         }
-        Key(number)
+        TxnKey(number)
     }
 
     /// Interns a value. Text that is a small decimal integer becomes that integer.
-    pub fn value(&mut self, text: &str) -> Value {
+    pub fn value(&mut self, text: &str) -> TxnValue {
         let is_plain = text.len() < 11
             && text.bytes().all(|byte| byte.is_ascii_digit())
             && (text.len() == 1 || !text.starts_with('0'));
-        let small = is_plain.then(|| text.parse().ok().and_then(Value::small)).flatten();
-        let value = small.unwrap_or_else(|| Value(Value::TEXTS | self.made.texts.number(text)));
+        let small = is_plain.then(|| text.parse().ok().and_then(TxnValue::small)).flatten();
+        let value = small.unwrap_or_else(|| {
+            TxnValue(TxnValue::FIRST_STRING_ID | self.history.string_values.intern(text))
+        });
         if text == "null" {
-            self.made.null = Some(value);
+            self.history.null = Some(value);
         }
         value
     }
 
     /// Returns a new value with this text that is distinct from all others, even those of equal
     /// text.
-    pub(super) fn another_value(&mut self, text: &str) -> Value {
-        Value(Value::TEXTS | self.made.texts.another(text))
+    pub(super) fn fresh_value(&mut self, text: &str) -> TxnValue {
+        TxnValue(TxnValue::FIRST_STRING_ID | self.history.string_values.push_distinct(text))
     }
 
     /// Copies a value from another history. Call this once per value: each call may return a new
     /// id, since distinct values can have the same text.
-    pub(super) fn value_of(&mut self, all: &Transactions, value: Value) -> Value {
-        if value.0 < Value::TEXTS { value } else { self.another_value(&all.value_text(value)) }
+    pub(super) fn import_value(&mut self, history: &TxnHistory, value: TxnValue) -> TxnValue {
+        if value.0 < TxnValue::FIRST_STRING_ID {
+            value
+        } else {
+            self.fresh_value(&history.value_text(value))
+        }
     }
 
     /// Adds a list append to the current transaction.
-    pub fn append(&mut self, key: Key, value: Value) {
-        self.made.steps.push(Packed::new(key, Step::Append(value)));
+    pub fn append(&mut self, key: TxnKey, value: TxnValue) {
+        self.history.micro_ops.push(PackedMicroOp::new(key, MicroOp::Append(value)));
     }
 
     /// Adds a register write to the current transaction.
-    pub fn write(&mut self, key: Key, value: Value) {
-        self.made.steps.push(Packed::new(key, Step::Write(value)));
+    pub fn write(&mut self, key: TxnKey, value: TxnValue) {
+        self.history.micro_ops.push(PackedMicroOp::new(key, MicroOp::Write(value)));
     }
 
     /// Adds a read and its result to the current transaction.
-    pub fn read(&mut self, key: Key, seen: Seen<'_>) {
-        let step = match seen {
-            Seen::Nothing => Step::ReadNothing,
-            Seen::Value(value) => Step::ReadValue(value),
-            Seen::List(list) => self.read_list(key, list),
+    pub fn read(&mut self, key: TxnKey, result: TxnReadResult<'_>) {
+        let op = match result {
+            TxnReadResult::Nothing => MicroOp::ReadNull,
+            TxnReadResult::Value(value) => MicroOp::ReadValue(value),
+            TxnReadResult::List(list) => self.encode_list_read(key, list),
         };
-        self.made.steps.push(Packed::new(key, step));
+        self.history.micro_ops.push(PackedMicroOp::new(key, op));
     }
 
-    fn read_list(&mut self, key: Key, list: &[Value]) -> Step {
-        let longest = &mut self.made.lists[key.0 as usize];
+    fn encode_list_read(&mut self, key: TxnKey, list: &[TxnValue]) -> MicroOp {
+        let longest = &mut self.history.longest_lists[key.0 as usize];
         let common = longest.len().min(list.len());
         if longest[..common] != list[..common] {
-            self.made.others.push(list.into());
-            return Step::ReadOther((self.made.others.len() - 1) as u32);
+            self.history.divergent_lists.push(list.into());
+            return MicroOp::ReadDivergent((self.history.divergent_lists.len() - 1) as u32);
         }
         longest.extend_from_slice(&list[common..]);
-        Step::ReadFirst(list.len() as u32)
+        MicroOp::ReadPrefix(list.len() as u32)
     }
 
     /// Completes the current transaction, which consists of the micro-operations added since the
     /// last call. For a transaction that is not known to have committed, add only writes and
     /// appends.
-    pub fn end(&mut self, transaction: Ended) {
-        let steps = [self.begun, self.made.steps.len()].map(|place| place as u32);
-        self.begun = self.made.steps.len();
-        let Ended { process, invoked_ns, returned_ns, lines, outcome } = transaction;
+    pub fn end(&mut self, completion: TxnCompletion) {
+        let op_range = [self.first_op, self.history.micro_ops.len()].map(|index| index as u32);
+        self.first_op = self.history.micro_ops.len();
+        let TxnCompletion { process, invoked_ns, returned_ns, lines, outcome } = completion;
         let returned_ns = if outcome == Outcome::Unknown { u64::MAX } else { returned_ns };
-        self.made.transactions.push(Transaction {
+        self.history.transactions.push(Transaction {
             process,
             invoked_ns,
             returned_ns,
             lines,
             outcome,
-            steps,
+            op_range,
         });
     }
 
@@ -444,27 +463,27 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if a key is used as both a register and a list, or if the history is too large.
-    pub fn finish(mut self) -> Result<Transactions, Refused> {
-        let made = &mut self.made;
+    pub fn finish(mut self) -> Result<TxnHistory, TxnHistoryError> {
+        let history = &mut self.history;
         let numbered = u32::MAX as usize / 4;
-        if made.n_keys() >= 1 << KEY_BITS
-            || made.steps.len() > numbered
-            || made.transactions.len() > numbered
+        if history.n_keys() >= 1 << KEY_BITS
+            || history.micro_ops.len() > numbered
+            || history.transactions.len() > numbered
         {
-            return Err(Refused::TooMany);
+            return Err(TxnHistoryError::TooMany);
         }
         // Transactions may be added in completion order. Line numbers break ties in time.
-        made.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0]));
-        made.sessions = sessions(&made.transactions, &self.clients);
-        made.check_kinds()?;
-        made.leave_undone_out();
-        Ok(self.made)
+        history.transactions.sort_by_key(|one| (one.invoked_ns, one.lines[0]));
+        history.sessions = assign_sessions(&history.transactions, &self.clients);
+        history.check_key_types()?;
+        history.exclude_aborted_elements();
+        Ok(self.history)
     }
 }
 
 /// The process, times and outcome of a transaction, for [`TxnHistoryBuilder::end`].
 #[derive(Debug, Clone, Copy)]
-pub struct Ended {
+pub struct TxnCompletion {
     /// The process that invoked the transaction.
     pub process: u64,
     /// Invocation time.
@@ -476,3 +495,10 @@ pub struct Ended {
     /// Whether the transaction committed, aborted or is indeterminate.
     pub outcome: Outcome,
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    TxnCompletion as Ended, TxnHistory as Transactions, TxnHistoryBuilder as Builder,
+    TxnHistoryError as Refused, TxnKey as Key, TxnReadResult as Seen, TxnValue as Value,
+};

@@ -2,105 +2,115 @@
 
 use rustc_hash::FxHashMap;
 
-use super::data::{Key, Outcome, Transactions, Value};
-use super::facts::WrittenTwice;
-use super::writers::{Found, Writer, Writers};
+use super::data::{Outcome, TxnHistory, TxnKey, TxnValue};
+use super::facts::DuplicateWrite;
+use super::writers::{WriteRef, WriterIndex, WriterLookup};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Element {
-    Written(Writer),
+pub(super) enum ElementOrigin {
+    Written(WriteRef),
     /// No transaction appended the element.
     Unwritten,
 }
 
-pub(super) struct Elements {
-    begins: Vec<u32>,
-    elements: Vec<Element>,
+pub(super) struct ListElements {
+    offsets: Vec<u32>,
+    elements: Vec<ElementOrigin>,
     /// For each key, the position and the writer of the first element from an aborted transaction.
-    undone: Vec<Option<(u32, u32)>>,
+    first_aborted: Vec<Option<(u32, u32)>>,
     /// For each key, the number of leading elements that no transaction appended.
     n_unwritten: Vec<u32>,
     /// For each key, the position of the first element that occurs more often than it was appended.
-    doubled: FxHashMap<Key, u32>,
+    first_duplicate: FxHashMap<TxnKey, u32>,
 }
 
-impl Elements {
-    pub(super) fn of(all: &Transactions, writers: &Writers) -> Result<Elements, WrittenTwice> {
-        let mut found = Elements {
-            begins: Vec::with_capacity(all.n_keys() + 1),
-            elements: Vec::with_capacity(all.lists.iter().map(Vec::len).sum()),
-            undone: vec![None; all.n_keys()],
-            n_unwritten: vec![0; all.n_keys()],
-            doubled: FxHashMap::default(),
+impl ListElements {
+    pub(super) fn new(
+        history: &TxnHistory,
+        writers: &WriterIndex,
+    ) -> Result<ListElements, DuplicateWrite> {
+        let mut found = ListElements {
+            offsets: Vec::with_capacity(history.n_keys() + 1),
+            elements: Vec::with_capacity(history.longest_lists.iter().map(Vec::len).sum()),
+            first_aborted: vec![None; history.n_keys()],
+            n_unwritten: vec![0; history.n_keys()],
+            first_duplicate: FxHashMap::default(),
         };
         // Whether each append has been matched to a list element.
-        let mut is_met = vec![false; writers.len()];
-        for (number, list) in (0_u32..).zip(&all.lists) {
+        let mut is_matched = vec![false; writers.len()];
+        for (number, list) in (0_u32..).zip(&history.longest_lists) {
             let begin = found.elements.len();
-            found.begins.push(begin as u32);
+            found.offsets.push(begin as u32);
             for &value in list {
-                let key = Key(number);
-                let place = (found.elements.len() - begin) as u32;
-                let element = found.element(all, writers, &mut is_met, (key, place, value))?;
+                let key = TxnKey(number);
+                let position = (found.elements.len() - begin) as u32;
+                let element = found.match_element(
+                    history,
+                    writers,
+                    &mut is_matched,
+                    (key, position, value),
+                )?;
                 found.elements.push(element);
             }
         }
-        found.begins.push(found.elements.len() as u32);
+        found.offsets.push(found.elements.len() as u32);
         Ok(found)
     }
 
-    fn element(
+    fn match_element(
         &mut self,
-        all: &Transactions,
-        writers: &Writers,
-        is_met: &mut [bool],
-        (key, place, value): (Key, u32, Value),
-    ) -> Result<Element, WrittenTwice> {
-        let places = writers.places(key, value);
-        let writer = match writers.find_at(all, places.clone()) {
-            Found::Several => return Err(WrittenTwice { key, value }),
-            Found::One(writer) => writer,
-            Found::Nobody => {
+        history: &TxnHistory,
+        writers: &WriterIndex,
+        is_matched: &mut [bool],
+        (key, position, value): (TxnKey, u32, TxnValue),
+    ) -> Result<ElementOrigin, DuplicateWrite> {
+        let candidates = writers.range_of(key, value);
+        let writer = match writers.find_in_range(history, candidates.clone()) {
+            WriterLookup::Ambiguous => return Err(DuplicateWrite { key, value }),
+            WriterLookup::Unique(writer) => writer,
+            WriterLookup::Unwritten => {
                 let unwritten = &mut self.n_unwritten[key.0 as usize];
-                *unwritten += u32::from(*unwritten == place);
-                return Ok(Element::Unwritten);
+                *unwritten += u32::from(*unwritten == position);
+                return Ok(ElementOrigin::Unwritten);
             }
         };
         // An aborted append of the same value may also have taken effect.
-        let is_it = |place: &usize| writers.at(*place) == writer;
-        let others = places.clone().filter(|place| !is_it(place));
-        let Some(new) = places.filter(is_it).chain(others).find(|place| !is_met[*place]) else {
-            self.doubled.entry(key).or_insert(place);
-            return Ok(Element::Written(writer));
+        let is_same_write = |position: &usize| writers.write_at(*position) == writer;
+        let others = candidates.clone().filter(|position| !is_same_write(position));
+        let Some(new) =
+            candidates.filter(is_same_write).chain(others).find(|position| !is_matched[*position])
+        else {
+            self.first_duplicate.entry(key).or_insert(position);
+            return Ok(ElementOrigin::Written(writer));
         };
-        is_met[new] = true;
-        let writer = writers.at(new);
-        if all.transactions[writer.transaction as usize].outcome == Outcome::Fail {
-            self.undone[key.0 as usize].get_or_insert((place, writer.transaction));
+        is_matched[new] = true;
+        let writer = writers.write_at(new);
+        if history.transactions[writer.transaction as usize].outcome == Outcome::Fail {
+            self.first_aborted[key.0 as usize].get_or_insert((position, writer.transaction));
         }
-        Ok(Element::Written(writer))
+        Ok(ElementOrigin::Written(writer))
     }
 
-    pub(super) fn all(&self) -> &[Element] {
+    pub(super) fn as_slice(&self) -> &[ElementOrigin] {
         &self.elements
     }
 
-    pub(super) fn of_key(&self, key: Key) -> &[Element] {
-        let place = key.0 as usize;
-        &self.elements[self.begins[place] as usize..self.begins[place + 1] as usize]
+    pub(super) fn for_key(&self, key: TxnKey) -> &[ElementOrigin] {
+        let position = key.0 as usize;
+        &self.elements[self.offsets[position] as usize..self.offsets[position + 1] as usize]
     }
 
     /// Returns the position and the writer of the first element from an aborted transaction.
-    pub(super) fn undone(&self, key: Key) -> Option<(usize, u32)> {
-        self.undone[key.0 as usize].map(|(place, writer)| (place as usize, writer))
+    pub(super) fn first_aborted(&self, key: TxnKey) -> Option<(usize, u32)> {
+        self.first_aborted[key.0 as usize].map(|(position, writer)| (position as usize, writer))
     }
 
-    pub(super) fn n_unwritten(&self, key: Key) -> usize {
+    pub(super) fn n_unwritten(&self, key: TxnKey) -> usize {
         self.n_unwritten[key.0 as usize] as usize
     }
 
     /// Returns the position of the first element that occurs more often than it was appended.
-    pub(super) fn doubled(&self, key: Key) -> Option<usize> {
-        self.doubled.get(&key).map(|&place| place as usize)
+    pub(super) fn first_duplicate(&self, key: TxnKey) -> Option<usize> {
+        self.first_duplicate.get(&key).map(|&position| position as usize)
     }
 }

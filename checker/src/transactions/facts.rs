@@ -8,141 +8,141 @@
 
 use rustc_hash::FxHashMap;
 
-use super::data::{Key, Outcome, Packed, Step, Transactions, Value};
-use super::elements::{Element, Elements};
-use super::fault::{Fault, Faults};
-use super::times::Times;
-use super::writers::{Found, Writers};
+use super::anomaly::{DirectAnomalies, DirectAnomaly};
+use super::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
+use super::elements::{ElementOrigin, ListElements};
+use super::precedence::TxnPrecedence;
+use super::writers::{WriterIndex, WriterLookup};
 
 /// The version id of a key's state before any write.
 pub(super) const INITIAL: u32 = u32::MAX;
 
 /// The rank of a version whose position in the version order is unknown.
-pub(super) const LOOSE: u32 = u32::MAX;
+pub(super) const UNORDERED: u32 = u32::MAX;
 
 /// The state that one transaction left in one key.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Version {
+pub(super) struct KeyVersion {
     pub(super) transaction: u32,
-    pub(super) key: Key,
+    pub(super) key: TxnKey,
     /// Position in the key's version order, or [`UNORDERED`].
-    pub(super) place: u32,
+    pub(super) rank: u32,
 }
 
 /// A read of a version that the reading transaction did not write itself.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Read {
-    pub(super) key: Key,
+pub(super) struct ExternalRead {
+    pub(super) key: TxnKey,
     pub(super) version: u32,
 }
 
 /// The range of one key's versions in `TxnFacts::order`. Versions of known rank come first.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct KeyOrder {
+pub(super) struct VersionOrder {
     pub(super) begin: u32,
     pub(super) end: u32,
-    pub(super) n_known: u32,
+    pub(super) n_ordered: u32,
     /// Whether the order was inferred from each writer reading the preceding version. That is sound
     /// only for levels that forbid reading from later transactions.
-    pub(super) by_reads: bool,
+    pub(super) is_inferred: bool,
     pub(super) is_list: bool,
 }
 
 /// A read of a value that no transaction wrote, which may be the key's initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Before {
+pub(super) struct UnwrittenRead {
     pub(super) reader: u32,
-    pub(super) key: Key,
-    pub(super) value: Value,
+    pub(super) key: TxnKey,
+    pub(super) value: TxnValue,
 }
 
 /// The error for a value that was read and that two transactions wrote to the same key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct WrittenTwice {
-    pub(super) key: Key,
-    pub(super) value: Value,
+pub(super) struct DuplicateWrite {
+    pub(super) key: TxnKey,
+    pub(super) value: TxnValue,
 }
 
 /// The versions, reads and orders that a history establishes regardless of the isolation level.
-pub(super) struct Facts<'a> {
-    pub(super) all: &'a Transactions,
+pub(super) struct TxnFacts<'a> {
+    pub(super) history: &'a TxnHistory,
     /// Whether each transaction committed: it succeeded, or its outcome is unknown and one of its
     /// writes was observed. Other indeterminate transactions are treated as aborted.
     pub(super) committed: Vec<bool>,
-    pub(super) versions: Vec<Version>,
+    pub(super) versions: Vec<KeyVersion>,
     first_version: Vec<u32>,
-    pub(super) reads: Vec<Read>,
+    pub(super) reads: Vec<ExternalRead>,
     pub(super) first_read: Vec<u32>,
-    pub(super) keys: Vec<KeyOrder>,
+    pub(super) keys: Vec<VersionOrder>,
     pub(super) order: Vec<u32>,
     /// For each version, the version written by a transaction that read it; otherwise [`INITIAL`].
-    pub(super) followers: Vec<u32>,
-    pub(super) times: Times,
-    pub(super) faults: Faults,
-    pub(super) before: Option<Before>,
+    pub(super) successors: Vec<u32>,
+    pub(super) times: TxnPrecedence,
+    pub(super) anomalies: DirectAnomalies,
+    pub(super) initial_value_read: Option<UnwrittenRead>,
     /// For each list, a reader that observed fewer elements than its presumed initial contents.
-    pub(super) before_is_refuted: FxHashMap<Key, u32>,
+    pub(super) initial_list_refuters: FxHashMap<TxnKey, u32>,
     /// Polled periodically for cancellation. Levels undecided at that point stay unknown.
     pub(super) stop: Option<&'a (dyn Fn() -> bool + Sync)>,
 }
 
 /// A read together with its transaction's earlier writes to the same key.
 #[derive(Clone, Copy)]
-struct Reading {
+struct ReadContext {
     transaction: u32,
-    key: Key,
-    own: Own,
+    key: TxnKey,
+    own: OwnWrites,
 }
 
 /// The writes that the current transaction has made to one key so far.
 #[derive(Clone, Copy)]
-struct Own {
+struct OwnWrites {
     transaction: u32,
     n_writes: u32,
-    newest: Value,
+    newest: TxnValue,
 }
 
-impl Default for Own {
-    fn default() -> Own {
-        Own { transaction: u32::MAX, n_writes: 0, newest: Value(0) }
+impl Default for OwnWrites {
+    fn default() -> OwnWrites {
+        OwnWrites { transaction: u32::MAX, n_writes: 0, newest: TxnValue(0) }
     }
 }
 
-impl<'a> Facts<'a> {
+impl<'a> TxnFacts<'a> {
     /// Analyses a history.
     ///
     /// # Errors
     /// Fails if a read could have observed more than one write.
-    pub(super) fn of(all: &'a Transactions) -> Result<Facts<'a>, WrittenTwice> {
-        let writers = Writers::of(all);
-        let elements = Elements::of(all, &writers)?;
-        let committed = committed(all, &writers, &elements)?;
-        let mut facts = Facts {
-            all,
+    pub(super) fn from_history(history: &'a TxnHistory) -> Result<TxnFacts<'a>, DuplicateWrite> {
+        let writers = WriterIndex::new(history);
+        let elements = ListElements::new(history, &writers)?;
+        let committed = infer_committed(history, &writers, &elements)?;
+        let mut facts = TxnFacts {
+            history,
             versions: Vec::new(),
-            first_version: Vec::with_capacity(all.len() + 1),
+            first_version: Vec::with_capacity(history.len() + 1),
             reads: Vec::new(),
-            first_read: Vec::with_capacity(all.len() + 1),
+            first_read: Vec::with_capacity(history.len() + 1),
             keys: Vec::new(),
             order: Vec::new(),
-            followers: Vec::new(),
-            times: Times::of(all, &committed),
+            successors: Vec::new(),
+            times: TxnPrecedence::new(history, &committed),
             committed,
-            faults: Faults::default(),
-            before: None,
-            before_is_refuted: FxHashMap::default(),
+            anomalies: DirectAnomalies::default(),
+            initial_value_read: None,
+            initial_list_refuters: FxHashMap::default(),
             stop: None,
         };
         facts.find_versions();
         facts.find_reads(&writers, &elements);
-        facts.judge_elements(&elements);
-        facts.collect_orders();
+        facts.order_lists(&elements);
+        facts.group_versions_by_key();
         facts.order_registers();
         Ok(facts)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.all.len()
+        self.history.len()
     }
 
     /// Returns whether the caller has cancelled the check.
@@ -152,33 +152,33 @@ impl<'a> Facts<'a> {
 
     /// Returns the ids of the versions that `transaction` wrote.
     pub(super) fn versions_of(&self, transaction: u32) -> std::ops::Range<u32> {
-        let place = transaction as usize;
-        self.first_version[place]..self.first_version[place + 1]
+        let index = transaction as usize;
+        self.first_version[index]..self.first_version[index + 1]
     }
 
     /// Returns the id of the version of `key` that `transaction` wrote, if any.
-    pub(super) fn version_of(&self, transaction: u32, key: Key) -> Option<u32> {
+    pub(super) fn version_of(&self, transaction: u32, key: TxnKey) -> Option<u32> {
         let range = self.versions_of(transaction);
         let versions = &self.versions[range.start as usize..range.end as usize];
-        let place = versions.binary_search_by_key(&key, |version| version.key).ok()?;
-        Some(range.start + place as u32)
+        let index = versions.binary_search_by_key(&key, |version| version.key).ok()?;
+        Some(range.start + index as u32)
     }
 
-    pub(super) fn reads_of(&self, transaction: u32) -> &[Read] {
-        let place = transaction as usize;
-        &self.reads[self.first_read[place] as usize..self.first_read[place + 1] as usize]
+    pub(super) fn reads_of(&self, transaction: u32) -> &[ExternalRead] {
+        let index = transaction as usize;
+        &self.reads[self.first_read[index] as usize..self.first_read[index + 1] as usize]
     }
 
     /// Returns the versions of `key` whose order is known, oldest first.
-    pub(super) fn known(&self, key: Key) -> &[u32] {
+    pub(super) fn ordered_versions(&self, key: TxnKey) -> &[u32] {
         let order = self.keys[key.0 as usize];
-        &self.order[order.begin as usize..(order.begin + order.n_known) as usize]
+        &self.order[order.begin as usize..(order.begin + order.n_ordered) as usize]
     }
 
     /// Returns the versions of `key` that follow the ordered ones in an unknown order.
-    pub(super) fn loose(&self, key: Key) -> &[u32] {
+    pub(super) fn unordered_versions(&self, key: TxnKey) -> &[u32] {
         let order = self.keys[key.0 as usize];
-        &self.order[(order.begin + order.n_known) as usize..order.end as usize]
+        &self.order[(order.begin + order.n_ordered) as usize..order.end as usize]
     }
 
     /// Returns the transaction that wrote `version`, or `None` for [`INITIAL`].
@@ -187,23 +187,23 @@ impl<'a> Facts<'a> {
     }
 
     fn find_versions(&mut self) {
-        for transaction in 0..self.all.len() as u32 {
+        for transaction in 0..self.history.len() as u32 {
             let begin = self.versions.len();
             self.first_version.push(begin as u32);
             if !self.committed[transaction as usize] {
                 continue;
             }
-            for packed in self.all.steps(transaction) {
-                if matches!(packed.step(), Step::Append(_) | Step::Write(_)) {
-                    let version = Version { transaction, key: packed.key(), place: LOOSE };
+            for packed in self.history.ops_of(transaction) {
+                if matches!(packed.op(), MicroOp::Append(_) | MicroOp::Write(_)) {
+                    let version = KeyVersion { transaction, key: packed.key(), rank: UNORDERED };
                     self.versions.push(version);
                 }
             }
             self.versions[begin..].sort_by_key(|version| version.key);
             let mut kept = begin;
-            for place in begin..self.versions.len() {
-                if kept == begin || self.versions[kept - 1].key != self.versions[place].key {
-                    self.versions[kept] = self.versions[place];
+            for index in begin..self.versions.len() {
+                if kept == begin || self.versions[kept - 1].key != self.versions[index].key {
+                    self.versions[kept] = self.versions[index];
                     kept += 1;
                 }
             }
@@ -212,235 +212,250 @@ impl<'a> Facts<'a> {
         self.first_version.push(self.versions.len() as u32);
     }
 
-    fn find_reads(&mut self, writers: &Writers, elements: &Elements) {
-        let mut own = vec![Own::default(); self.all.n_keys()];
-        let mut unwritten: Vec<Before> = Vec::new();
-        for transaction in 0..self.all.len() as u32 {
+    fn find_reads(&mut self, writers: &WriterIndex, elements: &ListElements) {
+        let mut own = vec![OwnWrites::default(); self.history.n_keys()];
+        let mut unwritten: Vec<UnwrittenRead> = Vec::new();
+        for transaction in 0..self.history.len() as u32 {
             self.first_read.push(self.reads.len() as u32);
-            if self.all.transactions[transaction as usize].outcome != Outcome::Ok {
+            if self.history.transactions[transaction as usize].outcome != Outcome::Ok {
                 continue;
             }
-            for &packed in self.all.steps(transaction) {
+            for &packed in self.history.ops_of(transaction) {
                 let key = packed.key();
                 let mine = &mut own[key.0 as usize];
                 if mine.transaction != transaction {
-                    *mine = Own { transaction, ..Own::default() };
+                    *mine = OwnWrites { transaction, ..OwnWrites::default() };
                 }
-                if let Step::Append(value) | Step::Write(value) = packed.step() {
+                if let MicroOp::Append(value) | MicroOp::Write(value) = packed.op() {
                     mine.n_writes += 1;
                     mine.newest = value;
                     continue;
                 }
-                let reading = Reading { transaction, key, own: *mine };
-                let seen = if self.all.lists[key.0 as usize].is_empty()
-                    && !matches!(packed.step(), Step::ReadOther(_))
+                let context = ReadContext { transaction, key, own: *mine };
+                let seen = if self.history.longest_lists[key.0 as usize].is_empty()
+                    && !matches!(packed.op(), MicroOp::ReadDivergent(_))
                 {
-                    self.read_register(reading, packed, writers, &mut unwritten)
+                    self.resolve_register_read(context, packed, writers, &mut unwritten)
                 } else {
-                    self.read_list(reading, packed, writers, elements)
+                    self.resolve_list_read(context, packed, writers, elements)
                 };
                 match seen {
-                    Ok(Some(version)) => self.reads.push(Read { key, version }),
+                    Ok(Some(version)) => self.reads.push(ExternalRead { key, version }),
                     Ok(None) => {}
-                    Err(fault) => self.faults.add(fault),
+                    Err(anomaly) => self.anomalies.add(anomaly),
                 }
             }
         }
         self.first_read.push(self.reads.len() as u32);
-        self.judge_unwritten(&unwritten);
+        self.check_unwritten_reads(&unwritten);
     }
 
     /// Returns the version observed by a read of a register or of an always-empty list, or `None`
     /// if the transaction read its own write.
-    fn read_register(
+    fn resolve_register_read(
         &mut self,
-        reading: Reading,
-        packed: Packed,
-        writers: &Writers,
-        unwritten: &mut Vec<Before>,
-    ) -> Result<Option<u32>, Fault> {
-        let Reading { transaction: reader, key, own } = reading;
-        let value = match packed.step() {
-            Step::ReadValue(value) => value,
-            _ if own.n_writes > 0 => return Err(Fault::OwnMissed { reader, key }),
+        context: ReadContext,
+        packed: PackedMicroOp,
+        writers: &WriterIndex,
+        unwritten: &mut Vec<UnwrittenRead>,
+    ) -> Result<Option<u32>, DirectAnomaly> {
+        let ReadContext { transaction: reader, key, own } = context;
+        let value = match packed.op() {
+            MicroOp::ReadValue(value) => value,
+            _ if own.n_writes > 0 => return Err(DirectAnomaly::MissedOwnWrite { reader, key }),
             _ => return Ok(Some(INITIAL)),
         };
         if own.n_writes > 0 {
             if own.newest == value {
                 return Ok(None);
             }
-            if writers.find(self.all, key, value) == Found::Nobody {
-                unwritten.push(Before { reader, key, value });
+            if writers.find(self.history, key, value) == WriterLookup::Unwritten {
+                unwritten.push(UnwrittenRead { reader, key, value });
             }
-            return Err(Fault::OwnMissed { reader, key });
+            return Err(DirectAnomaly::MissedOwnWrite { reader, key });
         }
-        let writer = match writers.find(self.all, key, value) {
-            Found::One(writer) => writer,
+        let writer = match writers.find(self.history, key, value) {
+            WriterLookup::Unique(writer) => writer,
             // A value with several writers was already rejected as a `DuplicateWrite`.
-            Found::Nobody | Found::Several => {
-                unwritten.push(Before { reader, key, value });
+            WriterLookup::Unwritten | WriterLookup::Ambiguous => {
+                unwritten.push(UnwrittenRead { reader, key, value });
                 return Ok(Some(INITIAL));
             }
         };
         let other = writer.transaction;
         if other == reader {
-            Err(Fault::Future { reader, key, value })
+            Err(DirectAnomaly::FutureRead { reader, key, value })
         } else if !self.committed[other as usize] {
-            Err(Fault::Undone { reader, writer: other, key, value })
+            Err(DirectAnomaly::AbortedRead { reader, writer: other, key, value })
         } else if !writer.is_last() {
-            Err(Fault::Intermediate { reader, writer: other, key, value })
+            Err(DirectAnomaly::IntermediateRead { reader, writer: other, key, value })
         } else {
             Ok(self.version_of(other, key))
         }
     }
 
     /// Returns the version that a list read observed, ignoring the reader's own appends.
-    fn read_list(
+    fn resolve_list_read(
         &mut self,
-        reading: Reading,
-        packed: Packed,
-        writers: &Writers,
-        elements: &Elements,
-    ) -> Result<Option<u32>, Fault> {
-        let Reading { transaction: reader, key, own } = reading;
-        let length = match packed.step() {
-            Step::ReadFirst(length) => length as usize,
-            Step::ReadNothing => 0,
-            Step::ReadOther(place) => {
-                let is_undone = self.all.undone.contains_key(&place);
-                if is_undone && self.n_seen(key, packed.step()) < elements.n_unwritten(key) {
-                    self.before_is_refuted.entry(key).or_insert(reader);
+        context: ReadContext,
+        packed: PackedMicroOp,
+        writers: &WriterIndex,
+        elements: &ListElements,
+    ) -> Result<Option<u32>, DirectAnomaly> {
+        let ReadContext { transaction: reader, key, own } = context;
+        let length = match packed.op() {
+            MicroOp::ReadPrefix(length) => length as usize,
+            MicroOp::ReadNull => 0,
+            MicroOp::ReadDivergent(index) => {
+                let has_aborted = self.history.first_aborted.contains_key(&index);
+                if has_aborted
+                    && self.observed_prefix_len(key, packed.op()) < elements.n_unwritten(key)
+                {
+                    self.initial_list_refuters.entry(key).or_insert(reader);
                 }
-                return Err(self.odd_list(reader, key, place, writers));
+                return Err(self.classify_divergent_read(reader, key, index, writers));
             }
-            _ => return Err(Fault::Disagree { reader, key }),
+            _ => return Err(DirectAnomaly::IncompatibleOrder { reader, key }),
         };
         if length < elements.n_unwritten(key) {
-            self.before_is_refuted.entry(key).or_insert(reader);
+            self.initial_list_refuters.entry(key).or_insert(reader);
         }
-        let seen = &elements.of_key(key)[..length];
+        let seen = &elements.for_key(key)[..length];
         let others = length.checked_sub(own.n_writes as usize);
-        let is_own = |(nth, element): (usize, &Element)| match element {
-            Element::Written(writer) => {
+        let is_own = |(nth, element): (usize, &ElementOrigin)| match element {
+            ElementOrigin::Written(writer) => {
                 writer.transaction == reader && writer.nth() as usize == nth
             }
-            Element::Unwritten => false,
+            ElementOrigin::Unwritten => false,
         };
         let Some(others) = others.filter(|&others| seen[others..].iter().enumerate().all(is_own))
         else {
-            return Err(Fault::OwnMissed { reader, key });
+            return Err(DirectAnomaly::MissedOwnWrite { reader, key });
         };
-        let value_at = |place: usize| self.all.lists[key.0 as usize][place];
-        if let Some((place, writer)) = elements.undone(key).filter(|(place, _)| *place < others) {
-            return Err(Fault::Undone { reader, writer, key, value: value_at(place) });
+        let value_at = |index: usize| self.history.longest_lists[key.0 as usize][index];
+        if let Some((index, writer)) =
+            elements.first_aborted(key).filter(|(index, _)| *index < others)
+        {
+            return Err(DirectAnomaly::AbortedRead { reader, writer, key, value: value_at(index) });
         }
-        let Some(place) = others.checked_sub(1) else { return Ok(Some(INITIAL)) };
-        match seen[place] {
-            Element::Unwritten => Ok(Some(INITIAL)),
-            Element::Written(writer) if writer.transaction == reader => {
-                Err(Fault::Future { reader, key, value: value_at(place) })
+        let Some(index) = others.checked_sub(1) else { return Ok(Some(INITIAL)) };
+        match seen[index] {
+            ElementOrigin::Unwritten => Ok(Some(INITIAL)),
+            ElementOrigin::Written(writer) if writer.transaction == reader => {
+                Err(DirectAnomaly::FutureRead { reader, key, value: value_at(index) })
             }
-            Element::Written(writer) if !writer.is_last() => {
-                let value = value_at(place);
-                Err(Fault::Intermediate { reader, writer: writer.transaction, key, value })
+            ElementOrigin::Written(writer) if !writer.is_last() => {
+                let value = value_at(index);
+                Err(DirectAnomaly::IntermediateRead {
+                    reader,
+                    writer: writer.transaction,
+                    key,
+                    value,
+                })
             }
-            Element::Written(writer) => Ok(self.version_of(writer.transaction, key)),
+            ElementOrigin::Written(writer) => Ok(self.version_of(writer.transaction, key)),
         }
     }
 
     /// Returns the anomaly of a read whose list is not a prefix of the key's longest list.
-    fn odd_list(&self, reader: u32, key: Key, place: u32, writers: &Writers) -> Fault {
-        let list = &self.all.others[place as usize];
-        if let Some(value) = writers.doubled(key, list) {
-            return Fault::Doubled { reader, key, value };
+    fn classify_divergent_read(
+        &self,
+        reader: u32,
+        key: TxnKey,
+        index: u32,
+        writers: &WriterIndex,
+    ) -> DirectAnomaly {
+        let list = &self.history.divergent_lists[index as usize];
+        if let Some(value) = writers.first_duplicate(key, list) {
+            return DirectAnomaly::DuplicateElement { reader, key, value };
         }
-        let mut other = self.all.begins_empty.then_some(reader);
+        let mut other = self.history.starts_empty.then_some(reader);
         for &value in list {
-            match (writers.find(self.all, key, value), other) {
-                (Found::Nobody, Some(other)) => {
-                    return Fault::NeverWritten { reader, other, key, value };
+            match (writers.find(self.history, key, value), other) {
+                (WriterLookup::Unwritten, Some(other)) => {
+                    return DirectAnomaly::GarbageRead { reader, other, key, value };
                 }
-                (Found::One(writer), None) => other = Some(writer.transaction),
+                (WriterLookup::Unique(writer), None) => other = Some(writer.transaction),
                 _ => {}
             }
         }
-        let undone = self.all.undone.get(&place).copied();
-        match undone.map(|value| (value, writers.find(self.all, key, value))) {
-            Some((value, Found::One(writer))) => {
-                Fault::Undone { reader, writer: writer.transaction, key, value }
+        let aborted = self.history.first_aborted.get(&index).copied();
+        match aborted.map(|value| (value, writers.find(self.history, key, value))) {
+            Some((value, WriterLookup::Unique(writer))) => {
+                DirectAnomaly::AbortedRead { reader, writer: writer.transaction, key, value }
             }
-            _ => Fault::Disagree { reader, key },
+            _ => DirectAnomaly::IncompatibleOrder { reader, key },
         }
     }
 
     /// Decides whether register values that no transaction wrote can be initial values. That
     /// requires a single such value per key and no read of null.
-    fn judge_unwritten(&mut self, unwritten: &[Before]) {
+    fn check_unwritten_reads(&mut self, unwritten: &[UnwrittenRead]) {
         if unwritten.is_empty() {
             return;
         }
-        let mut first: FxHashMap<Key, Before> = FxHashMap::default();
+        let mut first: FxHashMap<TxnKey, UnwrittenRead> = FxHashMap::default();
         // For each key, a transaction that observed a different initial state.
-        let mut refuted: FxHashMap<Key, u32> = FxHashMap::default();
+        let mut refuted: FxHashMap<TxnKey, u32> = FxHashMap::default();
         for &found in unwritten {
             if first.entry(found.key).or_insert(found).value != found.value {
                 refuted.entry(found.key).or_insert(found.reader);
             }
         }
-        for place in 0..self.all.len() as u32 {
-            let is_ok = self.all.transactions[place as usize].outcome == Outcome::Ok;
-            for packed in self.all.steps(place).iter().filter(|_| is_ok) {
-                if packed.step() == Step::ReadNothing && first.contains_key(&packed.key()) {
-                    refuted.entry(packed.key()).or_insert(place);
+        for index in 0..self.history.len() as u32 {
+            let is_ok = self.history.transactions[index as usize].outcome == Outcome::Ok;
+            for packed in self.history.ops_of(index).iter().filter(|_| is_ok) {
+                if packed.op() == MicroOp::ReadNull && first.contains_key(&packed.key()) {
+                    refuted.entry(packed.key()).or_insert(index);
                 }
             }
         }
         for &found in unwritten {
-            let Before { reader, key, value } = found;
+            let UnwrittenRead { reader, key, value } = found;
             let other = match refuted.get(&key) {
-                _ if self.all.begins_empty => reader,
+                _ if self.history.starts_empty => reader,
                 // Two different candidate values refute each other.
                 Some(_) if first[&key].value != value => first[&key].reader,
                 Some(&other) => other,
                 None => {
-                    self.before.get_or_insert(found);
+                    self.initial_value_read.get_or_insert(found);
                     continue;
                 }
             };
-            self.faults.add(Fault::NeverWritten { reader, other, key, value });
+            self.anomalies.add(DirectAnomaly::GarbageRead { reader, other, key, value });
         }
     }
 }
 
 /// Returns whether each transaction committed: it succeeded, or is indeterminate and was observed.
-fn committed(
-    all: &Transactions,
-    writers: &Writers,
-    elements: &Elements,
-) -> Result<Vec<bool>, WrittenTwice> {
-    let outcome = |transaction: u32| all.transactions[transaction as usize].outcome;
+fn infer_committed(
+    history: &TxnHistory,
+    writers: &WriterIndex,
+    elements: &ListElements,
+) -> Result<Vec<bool>, DuplicateWrite> {
+    let outcome = |transaction: u32| history.transactions[transaction as usize].outcome;
     let mut committed: Vec<bool> =
-        all.transactions.iter().map(|transaction| transaction.outcome == Outcome::Ok).collect();
-    let mut happened = |transaction: u32| {
+        history.transactions.iter().map(|transaction| transaction.outcome == Outcome::Ok).collect();
+    let mut mark_observed = |transaction: u32| {
         if outcome(transaction) == Outcome::Unknown {
             committed[transaction as usize] = true;
         }
     };
-    for element in elements.all() {
-        if let Element::Written(writer) = element {
-            happened(writer.transaction);
+    for element in elements.as_slice() {
+        if let ElementOrigin::Written(writer) = element {
+            mark_observed(writer.transaction);
         }
     }
-    for reader in 0..all.len() as u32 {
+    for reader in 0..history.len() as u32 {
         if outcome(reader) != Outcome::Ok {
             continue;
         }
-        for packed in all.steps(reader) {
-            let (key, Step::ReadValue(value)) = (packed.key(), packed.step()) else { continue };
-            match writers.find(all, key, value) {
-                Found::One(writer) => happened(writer.transaction),
-                Found::Several => return Err(WrittenTwice { key, value }),
-                Found::Nobody => {}
+        for packed in history.ops_of(reader) {
+            let (key, MicroOp::ReadValue(value)) = (packed.key(), packed.op()) else { continue };
+            match writers.find(history, key, value) {
+                WriterLookup::Unique(writer) => mark_observed(writer.transaction),
+                WriterLookup::Ambiguous => return Err(DuplicateWrite { key, value }),
+                WriterLookup::Unwritten => {}
             }
         }
     }

@@ -8,19 +8,21 @@ use std::borrow::Cow;
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;
 
-use super::data::{Builder, Ended, Outcome, Refused, Seen, Transactions};
-use super::from_history::{builder_for, ended, of_history};
+use super::data::{
+    Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnReadResult,
+};
+use super::from_history::{builder_for, completion_of, parse_transactions};
 use crate::history::History;
-use crate::history::micro_operations::Part;
-use crate::history::operation::{Function, Operation};
+use crate::history::micro_operations::MicroOpKind;
+use crate::history::operation::{OpFunction, Operation};
 use crate::history::values::ValueId;
 
 /// The operations of a history, converted to transactions.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct FromOperations {
+pub struct ConvertedOperations {
     /// The converted transactions, in invocation order.
-    pub transactions: Transactions,
+    pub transactions: TxnHistory,
     /// Describes a compare-and-set that may or may not have taken effect. Its read is not checked,
     /// so a level that appears to hold is not proved.
     pub open: Option<String>,
@@ -32,7 +34,7 @@ pub struct FromOperations {
 /// stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum NotTransactions {
+pub enum TxnConversionError {
     /// An operation is not a read, write, compare-and-set, append or a transaction of those.
     #[error("line {line}: `{function}` is not a read, a write, a compare-and-set or an append")]
     Function {
@@ -43,64 +45,70 @@ pub enum NotTransactions {
     },
     /// The converted transactions do not form a valid history.
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] TxnHistoryError),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Does {
+enum TextMicroOpKind {
     Read,
     Write,
     Append,
 }
 
 /// A read, write or append of one key, with the key and value still as text.
-struct Step<'h> {
-    does: Does,
+struct TextMicroOp<'h> {
+    kind: TextMicroOpKind,
     key: Cow<'h, str>,
     value: Cow<'h, str>,
 }
 
-type Place = (String, String);
+type KeyValueText = (String, String);
 
 /// Converts a history of plain operations, possibly mixed with transactions. `starts_empty`
 /// declares that the store was initially empty.
 ///
 /// # Errors
 /// Fails at the first unsupported operation, or if a key is used as both a register and a list.
-pub fn of_operations(
+pub fn convert_operations(
     history: &History,
-    begins_empty: bool,
-) -> Result<FromOperations, NotTransactions> {
-    let reading = Reading::of(history)?;
-    let mut builder = builder_for(history, begins_empty);
+    starts_empty: bool,
+) -> Result<ConvertedOperations, TxnConversionError> {
+    let converter = OperationConverter::new(history)?;
+    let mut builder = builder_for(history, starts_empty);
     let (mut open, mut n_silent) = (None, 0);
     for operation in &history.operations {
-        let mut take = |steps: &[Step<'_>], outcome: Outcome| {
-            steps.iter().for_each(|step| reading.add(&mut builder, step));
-            builder.end(Ended { outcome, ..ended(operation) });
+        let mut add_transaction = |accesses: &[TextMicroOp<'_>], outcome: Outcome| {
+            accesses.iter().for_each(|access| converter.add_to_builder(&mut builder, access));
+            builder.end(TxnCompletion { outcome, ..completion_of(operation) });
         };
-        let steps = reading.steps(operation)?;
-        let is_cas = operation.f == Function::Cas;
+        let accesses = converter.key_accesses(operation)?;
+        let is_cas = operation.f == OpFunction::Cas;
         match operation.outcome {
             Outcome::Fail => {
                 if let Some(seen) = operation.observed().filter(|_| is_cas) {
-                    take(&[reading.step(operation, Does::Read, seen)], Outcome::Ok);
+                    add_transaction(
+                        &[converter.key_access(operation, TextMicroOpKind::Read, seen)],
+                        Outcome::Ok,
+                    );
                 }
                 n_silent += usize::from(is_cas && operation.observed().is_none());
                 // If another operation wrote the same value, reads are attributed to that one.
-                let is_alone = |step: &Step<'_>| reading.writers(step) == 0;
-                let writes: Vec<Step<'_>> = steps
+                let is_sole_writer =
+                    |access: &TextMicroOp<'_>| converter.count_writers(access) == 0;
+                let writes: Vec<TextMicroOp<'_>> = accesses
                     .into_iter()
-                    .filter(|step| step.does != Does::Read && is_alone(step))
+                    .filter(|access| access.kind != TextMicroOpKind::Read && is_sole_writer(access))
                     .collect();
                 if !writes.is_empty() {
-                    take(&writes, Outcome::Fail);
+                    add_transaction(&writes, Outcome::Fail);
                 }
             }
             // A compare-and-set whose write was observed must have read its expected value.
-            Outcome::Unknown if is_cas && steps.last().is_some_and(|new| reading.is_seen(new)) => {
-                if steps.last().is_some_and(|new| reading.writers(new) == 1) {
-                    take(&steps, Outcome::Ok);
+            Outcome::Unknown
+                if is_cas && accesses.last().is_some_and(|new| converter.is_observed(new)) =>
+            {
+                if accesses.last().is_some_and(|new| converter.count_writers(new) == 1) {
+                    add_transaction(&accesses, Outcome::Ok);
                 } else {
                     open.get_or_insert_with(|| {
                         format!(
@@ -109,178 +117,197 @@ pub fn of_operations(
                             operation.invoke_line()
                         )
                     });
-                    take(&steps[1..], Outcome::Unknown);
+                    add_transaction(&accesses[1..], Outcome::Unknown);
                 }
             }
             Outcome::Unknown => {
-                let writes: Vec<Step<'_>> =
-                    steps.into_iter().filter(|step| step.does != Does::Read).collect();
-                take(&writes, Outcome::Unknown);
+                let writes: Vec<TextMicroOp<'_>> = accesses
+                    .into_iter()
+                    .filter(|access| access.kind != TextMicroOpKind::Read)
+                    .collect();
+                add_transaction(&writes, Outcome::Unknown);
             }
-            Outcome::Ok => take(&steps, Outcome::Ok),
+            Outcome::Ok => add_transaction(&accesses, Outcome::Ok),
         }
     }
-    Ok(FromOperations { transactions: builder.finish()?, open, n_silent })
+    Ok(ConvertedOperations { transactions: builder.finish()?, open, n_silent })
 }
 
 /// Returns the transactions of a history of transactions or plain operations, or `None` for any
 /// other history. Level proofs index transactions in this order.
-pub fn all_of(history: &History, begins_empty: bool) -> Option<Transactions> {
-    match of_history(history, begins_empty) {
+pub fn extract_transactions(history: &History, starts_empty: bool) -> Option<TxnHistory> {
+    match parse_transactions(history, starts_empty) {
         Some(read) => read.ok(),
-        None => of_operations(history, begins_empty).ok().map(|read| read.transactions),
+        None => convert_operations(history, starts_empty).ok().map(|read| read.transactions),
     }
 }
 
 /// The history-wide information that is needed to convert a single operation.
-struct Reading<'h> {
+struct OperationConverter<'h> {
     history: &'h History,
     /// The key name used for operations that have no key.
-    unnamed: String,
+    default_key: String,
     /// Keys that are registers. A register may hold a list.
     registers: FxHashSet<String>,
     /// The number of operations that may have written each value to each key.
-    writers: FxHashMap<Place, usize>,
+    writer_counts: FxHashMap<KeyValueText, usize>,
     /// The key-value pairs that some operation observed.
-    seen: FxHashSet<Place>,
+    observed: FxHashSet<KeyValueText>,
 }
 
-impl<'h> Reading<'h> {
-    fn of(history: &'h History) -> Result<Reading<'h>, NotTransactions> {
-        let mut unnamed = "register".to_owned();
-        while history.keys.iter().any(|key| key == unnamed) {
-            unnamed.push('\'');
+impl<'h> OperationConverter<'h> {
+    fn new(history: &'h History) -> Result<OperationConverter<'h>, TxnConversionError> {
+        let mut default_key = "register".to_owned();
+        while history.keys.iter().any(|key| key == default_key) {
+            default_key.push('\'');
         }
-        let mut reading = Reading {
+        let mut converter = OperationConverter {
             history,
-            unnamed,
+            default_key,
             registers: FxHashSet::default(),
-            writers: FxHashMap::default(),
-            seen: FxHashSet::default(),
+            writer_counts: FxHashMap::default(),
+            observed: FxHashSet::default(),
         };
         // Writer counts are only needed if some update failed or is indeterminate.
-        let is_doubtful = |one: &Operation| one.outcome != Outcome::Ok && one.f != Function::Read;
+        let is_doubtful = |one: &Operation| one.outcome != Outcome::Ok && one.f != OpFunction::Read;
         let has_doubts = history.operations.iter().any(is_doubtful);
         for operation in &history.operations {
-            for step in reading.steps(operation)? {
-                if step.does == Does::Write && !reading.registers.contains(&*step.key) {
-                    reading.registers.insert(step.key.to_string());
+            for access in converter.key_accesses(operation)? {
+                if access.kind == TextMicroOpKind::Write
+                    && !converter.registers.contains(&*access.key)
+                {
+                    converter.registers.insert(access.key.to_string());
                 }
                 if !has_doubts {
                     continue;
                 }
-                let place = (step.key.into_owned(), step.value.into_owned());
-                if step.does != Does::Read && operation.outcome != Outcome::Fail {
-                    *reading.writers.entry(place).or_default() += 1;
-                } else if step.does == Does::Read && operation.outcome == Outcome::Ok {
-                    reading.seen.insert(place);
+                let key_value = (access.key.into_owned(), access.value.into_owned());
+                if access.kind != TextMicroOpKind::Read && operation.outcome != Outcome::Fail {
+                    *converter.writer_counts.entry(key_value).or_default() += 1;
+                } else if access.kind == TextMicroOpKind::Read && operation.outcome == Outcome::Ok {
+                    converter.observed.insert(key_value);
                 }
             }
             if let Some(seen) = operation.observed().filter(|_| {
-                has_doubts && operation.f == Function::Cas && operation.outcome == Outcome::Fail
+                has_doubts && operation.f == OpFunction::Cas && operation.outcome == Outcome::Fail
             }) {
-                let step = reading.step(operation, Does::Read, seen);
-                reading.seen.insert((step.key.into_owned(), step.value.into_owned()));
+                let access = converter.key_access(operation, TextMicroOpKind::Read, seen);
+                converter.observed.insert((access.key.into_owned(), access.value.into_owned()));
             }
         }
-        Ok(reading)
+        Ok(converter)
     }
 
-    fn writers(&self, step: &Step<'_>) -> usize {
+    fn count_writers(&self, access: &TextMicroOp<'_>) -> usize {
         // The initial state counts as a write of null.
-        let initial = usize::from(step.value == "null");
-        let place = (step.key.to_string(), step.value.to_string());
-        initial + self.writers.get(&place).copied().unwrap_or(0)
+        let initial = usize::from(access.value == "null");
+        let key_value = (access.key.to_string(), access.value.to_string());
+        initial + self.writer_counts.get(&key_value).copied().unwrap_or(0)
     }
 
-    fn is_seen(&self, step: &Step<'_>) -> bool {
-        self.seen.contains(&(step.key.to_string(), step.value.to_string()))
+    fn is_observed(&self, access: &TextMicroOp<'_>) -> bool {
+        self.observed.contains(&(access.key.to_string(), access.value.to_string()))
     }
 
-    fn step(&self, operation: &Operation, does: Does, value: ValueId) -> Step<'h> {
+    fn key_access(
+        &self,
+        operation: &Operation,
+        kind: TextMicroOpKind,
+        value: ValueId,
+    ) -> TextMicroOp<'h> {
         let key = match self.history.key(operation) {
             Some(key) => Cow::Borrowed(key),
-            None => Cow::Owned(self.unnamed.clone()),
+            None => Cow::Owned(self.default_key.clone()),
         };
-        Step { does, key, value: self.history.value(value) }
+        TextMicroOp { kind, key, value: self.history.value(value) }
     }
 
     /// Returns the accesses that `operation` makes if it takes effect. The result of a read is
     /// known only if the operation succeeded.
-    fn steps(&self, operation: &Operation) -> Result<Vec<Step<'h>>, NotTransactions> {
+    fn key_accesses(
+        &self,
+        operation: &Operation,
+    ) -> Result<Vec<TextMicroOp<'h>>, TxnConversionError> {
         let history = self.history;
         let is_ok = operation.outcome == Outcome::Ok;
-        let step = |does: Does, value: ValueId| self.step(operation, does, value);
-        let unknown = || NotTransactions::Function {
+        let access =
+            |kind: TextMicroOpKind, value: ValueId| self.key_access(operation, kind, value);
+        let unknown = || TxnConversionError::Function {
             function: history.function(operation).to_owned(),
             line: operation.invoke_line(),
         };
         Ok(match (operation.f, history.function(operation)) {
-            (Function::Read, _) => {
+            (OpFunction::Read, _) => {
                 let seen = operation.observed().filter(|_| is_ok);
-                seen.map(|seen| step(Does::Read, seen)).into_iter().collect()
+                seen.map(|seen| access(TextMicroOpKind::Read, seen)).into_iter().collect()
             }
-            (Function::Write, _) => vec![step(Does::Write, operation.argument)],
-            (Function::Cas, _) => {
+            (OpFunction::Write, _) => vec![access(TextMicroOpKind::Write, operation.argument)],
+            (OpFunction::Cas, _) => {
                 let (expected, new) =
                     history.values.pair(operation.argument).ok_or_else(unknown)?;
-                vec![step(Does::Read, expected), step(Does::Write, new)]
+                vec![access(TextMicroOpKind::Read, expected), access(TextMicroOpKind::Write, new)]
             }
-            (_, "append") => vec![step(Does::Append, operation.argument)],
+            (_, "append") => vec![access(TextMicroOpKind::Append, operation.argument)],
             (_, "txn") => {
                 let value = operation.observed().filter(|_| is_ok).unwrap_or(operation.argument);
-                let steps = of_txn(&history.value(value)).ok_or_else(unknown)?;
-                steps.into_iter().filter(|step| is_ok || step.does != Does::Read).collect()
+                let accesses = parse_micro_ops(&history.value(value)).ok_or_else(unknown)?;
+                accesses
+                    .into_iter()
+                    .filter(|access| is_ok || access.kind != TextMicroOpKind::Read)
+                    .collect()
             }
             _ => return Err(unknown()),
         })
     }
 
-    fn add(&self, builder: &mut Builder, step: &Step<'_>) {
-        let key = builder.key(&step.key);
-        match step.does {
-            Does::Append => {
-                let value = builder.value(&step.value);
+    fn add_to_builder(&self, builder: &mut TxnHistoryBuilder, access: &TextMicroOp<'_>) {
+        let key = builder.key(&access.key);
+        match access.kind {
+            TextMicroOpKind::Append => {
+                let value = builder.value(&access.value);
                 builder.append(key, value);
             }
-            Does::Write => {
-                let value = builder.value(&step.value);
+            TextMicroOpKind::Write => {
+                let value = builder.value(&access.value);
                 builder.write(key, value);
             }
-            Does::Read if step.value == "null" => builder.read(key, Seen::Nothing),
-            Does::Read => match items(&step.value).filter(|_| !self.registers.contains(&*step.key))
+            TextMicroOpKind::Read if access.value == "null" => {
+                builder.read(key, TxnReadResult::Nothing)
+            }
+            TextMicroOpKind::Read => match parse_json_array(&access.value)
+                .filter(|_| !self.registers.contains(&*access.key))
             {
                 Some(items) => {
                     let items: Vec<_> =
                         items.iter().map(|item| builder.value(item.get())).collect();
-                    builder.read(key, Seen::List(&items));
+                    builder.read(key, TxnReadResult::List(&items));
                 }
                 None => {
-                    let value = builder.value(&step.value);
-                    builder.read(key, Seen::Value(value));
+                    let value = builder.value(&access.value);
+                    builder.read(key, TxnReadResult::Value(value));
                 }
             },
         }
     }
 }
 
-fn items(text: &str) -> Option<Vec<&RawValue>> {
+fn parse_json_array(text: &str) -> Option<Vec<&RawValue>> {
     text.starts_with('[').then(|| serde_json::from_str(text).ok()).flatten()
 }
 
 /// Parses the micro-operations of a transaction; `None` unless all are reads, writes or appends.
-fn of_txn(text: &str) -> Option<Vec<Step<'static>>> {
+fn parse_micro_ops(text: &str) -> Option<Vec<TextMicroOp<'static>>> {
     let parts: Vec<[&RawValue; 3]> = serde_json::from_str(text).ok()?;
-    let step = |[f, key, value]: [&RawValue; 3]| {
-        let does = match Part::of(f.get())? {
-            Part::Read => Does::Read,
-            Part::Write => Does::Write,
-            Part::Append => Does::Append,
-            Part::Delete | Part::Add => return None,
+    let access = |[f, key, value]: [&RawValue; 3]| {
+        let kind = match MicroOpKind::from_json(f.get())? {
+            MicroOpKind::Read => TextMicroOpKind::Read,
+            MicroOpKind::Write => TextMicroOpKind::Write,
+            MicroOpKind::Append => TextMicroOpKind::Append,
+            MicroOpKind::Delete | MicroOpKind::Add => return None,
         };
         // Keys of plain operations are bare names, but keys in transactions are JSON.
         let key = serde_json::from_str(key.get()).unwrap_or_else(|_| key.get().to_owned());
-        Some(Step { does, key: key.into(), value: value.get().to_owned().into() })
+        Some(TextMicroOp { kind, key: key.into(), value: value.get().to_owned().into() })
     };
-    parts.into_iter().map(step).collect()
+    parts.into_iter().map(access).collect()
 }

@@ -6,7 +6,7 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 
 /// A string interner that stores all strings back to back in one buffer.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Texts {
+pub(super) struct TxnStringInterner {
     bytes: String,
     /// The end offset of each string in `bytes`.
     ends: Vec<usize>,
@@ -15,7 +15,7 @@ pub(super) struct Texts {
     older: Vec<u32>,
 }
 
-impl Texts {
+impl TxnStringInterner {
     pub(super) fn len(&self) -> u32 {
         self.ends.len() as u32
     }
@@ -28,7 +28,7 @@ impl Texts {
     fn find_hashed(&self, text: &str, hash: u32) -> Option<u32> {
         let mut same = self.newest.get(&hash).copied().unwrap_or(u32::MAX);
         while same != u32::MAX {
-            if self.text(same) == text {
+            if self.resolve(same) == text {
                 return Some(same);
             }
             same = self.older[same as usize];
@@ -37,18 +37,18 @@ impl Texts {
     }
 
     /// Returns the id of `text`, interning it if it is new.
-    pub(super) fn number(&mut self, text: &str) -> u32 {
+    pub(super) fn intern(&mut self, text: &str) -> u32 {
         let hash = hash_of(text);
-        if let Some(number) = self.find_hashed(text, hash) {
-            return number;
+        if let Some(id) = self.find_hashed(text, hash) {
+            return id;
         }
-        let number = self.push(text);
-        self.older.push(self.newest.insert(hash, number).unwrap_or(u32::MAX));
-        number
+        let id = self.push(text);
+        self.older.push(self.newest.insert(hash, id).unwrap_or(u32::MAX));
+        id
     }
 
     /// Stores `text` under a new id that [`TxnStringInterner::intern`] never returns.
-    pub(super) fn another(&mut self, text: &str) -> u32 {
+    pub(super) fn push_distinct(&mut self, text: &str) -> u32 {
         self.older.push(u32::MAX);
         self.push(text)
     }
@@ -59,10 +59,10 @@ impl Texts {
         self.ends.len() as u32 - 1
     }
 
-    pub(super) fn text(&self, number: u32) -> &str {
-        let number = number as usize;
-        let begin = number.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.bytes[begin..self.ends[number]]
+    pub(super) fn resolve(&self, id: u32) -> &str {
+        let id = id as usize;
+        let begin = id.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[begin..self.ends[id]]
     }
 }
 

@@ -81,7 +81,7 @@ impl Isolation {
     }
 
     /// Returns the equivalent member of [`Isolation::DISTINCT`].
-    pub(super) fn distinct(self) -> Isolation {
+    pub(super) fn canonical(self) -> Isolation {
         match self {
             Isolation::RepeatableRead => Isolation::Serializable,
             other => other,
@@ -96,7 +96,7 @@ const TRANSITIVE: &str = "transitive";
 /// The session or real-time order that a level requires in addition to its isolation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum Order {
+pub enum OrderConstraint {
     /// Neither session nor real-time order is required.
     Free,
     /// A transaction follows all earlier transactions of its client.
@@ -105,69 +105,74 @@ pub enum Order {
     RealTime,
 }
 
-impl Order {
+impl OrderConstraint {
     /// All order constraints, weakest first.
-    pub const ALL: [Order; 3] = [Order::Free, Order::Session, Order::RealTime];
+    pub const ALL: [OrderConstraint; 3] =
+        [OrderConstraint::Free, OrderConstraint::Session, OrderConstraint::RealTime];
 }
 
 /// An isolation level combined with an order constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Level {
+pub struct IsolationLevel {
     /// What concurrent transactions may observe of each other.
     pub isolation: Isolation,
     /// The session or real-time order that must also hold.
-    pub order: Order,
+    pub order: OrderConstraint,
 }
 
-impl Level {
+impl IsolationLevel {
     /// The strongest level: the behaviour of a single store behind a global lock.
-    pub const STRICT_SERIALIZABLE: Level =
-        Level { isolation: Isolation::Serializable, order: Order::RealTime };
+    pub const STRICT_SERIALIZABLE: IsolationLevel =
+        IsolationLevel { isolation: Isolation::Serializable, order: OrderConstraint::RealTime };
 
     /// The baseline level, whose violation counts as a bug whatever a database claims.
-    pub const READ_COMMITTED: Level =
-        Level { isolation: Isolation::ReadCommitted, order: Order::Free };
+    pub const READ_COMMITTED: IsolationLevel =
+        IsolationLevel { isolation: Isolation::ReadCommitted, order: OrderConstraint::Free };
 
     /// Returns every level, weakest first.
-    pub fn all() -> impl Iterator<Item = Level> {
+    pub fn all() -> impl Iterator<Item = IsolationLevel> {
         let isolations = Isolation::DISTINCT[..7]
             .iter()
             .copied()
             .chain([Isolation::RepeatableRead, Isolation::Serializable]);
-        isolations.flat_map(|isolation| Order::ALL.map(|order| Level { isolation, order }))
+        isolations.flat_map(|isolation| {
+            OrderConstraint::ALL.map(|order| IsolationLevel { isolation, order })
+        })
     }
 
     /// Returns whether every history that satisfies this level also satisfies `other`.
-    pub fn implies(self, other: Level) -> bool {
-        self.isolation.distinct() >= other.isolation.distinct() && self.order >= other.order
+    pub fn implies(self, other: IsolationLevel) -> bool {
+        self.isolation.canonical() >= other.isolation.canonical() && self.order >= other.order
     }
 
     /// Returns the full name, such as `snapshot isolation with real-time order`.
     pub fn title(self) -> String {
         let title = self.isolation.title();
         match (self.isolation, self.order) {
-            (Isolation::Causal, Order::Free) => "transitive visibility".to_owned(),
-            (Isolation::Causal, Order::Session) => title.to_owned(),
-            (_, Order::Free) => title.to_owned(),
-            (_, Order::Session) => format!("{title} with session order"),
-            (Isolation::Serializable, Order::RealTime) => format!("strictly {title}"),
-            (_, Order::RealTime) => format!("{title} with real-time order"),
+            (Isolation::Causal, OrderConstraint::Free) => "transitive visibility".to_owned(),
+            (Isolation::Causal, OrderConstraint::Session) => title.to_owned(),
+            (_, OrderConstraint::Free) => title.to_owned(),
+            (_, OrderConstraint::Session) => format!("{title} with session order"),
+            (Isolation::Serializable, OrderConstraint::RealTime) => format!("strictly {title}"),
+            (_, OrderConstraint::RealTime) => format!("{title} with real-time order"),
         }
     }
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for IsolationLevel {
     /// Writes the short name, such as `strong-ser`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.isolation, self.order) {
-            (Isolation::Causal, Order::Free) => return f.write_str(TRANSITIVE),
-            (Isolation::Causal, Order::Session) => return f.write_str(self.isolation.name()),
+            (Isolation::Causal, OrderConstraint::Free) => return f.write_str(TRANSITIVE),
+            (Isolation::Causal, OrderConstraint::Session) => {
+                return f.write_str(self.isolation.name());
+            }
             _ => {}
         }
         let order = match self.order {
-            Order::Free => "",
-            Order::Session => "session-",
-            Order::RealTime => "strong-",
+            OrderConstraint::Free => "",
+            OrderConstraint::Session => "session-",
+            OrderConstraint::RealTime => "strong-",
         };
         write!(f, "{order}{}", self.isolation.name())
     }
@@ -183,7 +188,7 @@ pub struct UnknownLevel {
 
 impl UnknownLevel {
     /// Creates the error for the user's input `typed`, whose normalised form is `name`.
-    fn of(typed: &str, name: &str) -> UnknownLevel {
+    fn new(typed: &str, name: &str) -> UnknownLevel {
         let why = match name {
             "read-your-writes" | "ryw" => {
                 "cannot be checked on its own; use `session-ra`, the weakest level that includes \
@@ -201,54 +206,61 @@ impl UnknownLevel {
     }
 }
 
-impl FromStr for Level {
+impl FromStr for IsolationLevel {
     type Err = UnknownLevel;
 
     /// Parses a level name such as `si`, `session-si`, `strict-serializable` or `sequential`.
-    fn from_str(text: &str) -> Result<Level, UnknownLevel> {
+    fn from_str(text: &str) -> Result<IsolationLevel, UnknownLevel> {
         let name = text.trim().to_lowercase().replace(['_', ' '], "-");
-        let whole = match name.as_str() {
+        let canonical = match name.as_str() {
             "linearizable" | "linearizability" | "pl-ss" => "strong-ser",
             "sequential" | "sequential-consistency" => "session-ser",
             "causal" | "causal-consistency" | "cc" => "session-causal",
             TRANSITIVE | "transitive-visibility" => {
-                return Ok(Level { isolation: Isolation::Causal, order: Order::Free });
+                return Ok(IsolationLevel {
+                    isolation: Isolation::Causal,
+                    order: OrderConstraint::Free,
+                });
             }
             other => other,
         };
         let forms = [
-            ("strong-session-", Order::Session),
-            ("session-", Order::Session),
-            ("strong-", Order::RealTime),
-            ("strict-", Order::RealTime),
-            ("strictly-", Order::RealTime),
-            ("", Order::Free),
+            ("strong-session-", OrderConstraint::Session),
+            ("session-", OrderConstraint::Session),
+            ("strong-", OrderConstraint::RealTime),
+            ("strict-", OrderConstraint::RealTime),
+            ("strictly-", OrderConstraint::RealTime),
+            ("", OrderConstraint::Free),
         ];
-        let named = |name: &str| {
+        let find_isolation = |name: &str| {
             let mut isolations = Isolation::DISTINCT.into_iter().chain([Isolation::RepeatableRead]);
             isolations.find(|isolation| isolation.names().contains(&name))
         };
         forms
             .into_iter()
             .find_map(|(prefix, order)| {
-                let isolation = named(whole.strip_prefix(prefix)?)?;
-                Some(Level { isolation, order })
+                let isolation = find_isolation(canonical.strip_prefix(prefix)?)?;
+                Some(IsolationLevel { isolation, order })
             })
-            .ok_or_else(|| UnknownLevel::of(text, &name))
+            .ok_or_else(|| UnknownLevel::new(text, &name))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{IsolationLevel as Level, OrderConstraint as Order};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn every_level_has_a_name_that_finds_it() {
-        assert_eq!(Level::all().count(), 27);
-        for level in Level::all() {
+    fn every_level_name_round_trips() {
+        assert_eq!(IsolationLevel::all().count(), 27);
+        for level in IsolationLevel::all() {
             assert_eq!(level.to_string().parse(), Ok(level));
             assert!(level.implies(level));
-            assert!(Level::STRICT_SERIALIZABLE.implies(level));
+            assert!(IsolationLevel::STRICT_SERIALIZABLE.implies(level));
         }
         for (name, short) in [
             ("Strict Serializable", "strong-ser"),
@@ -261,20 +273,22 @@ mod tests {
             ("session-causal", "causal"),
             ("transitive visibility", "transitive"),
         ] {
-            assert_eq!(name.parse::<Level>().unwrap().to_string(), short);
+            assert_eq!(name.parse::<IsolationLevel>().unwrap().to_string(), short);
         }
-        assert!("eventual".parse::<Level>().unwrap_err().to_string().contains("`eventual`"));
+        assert!(
+            "eventual".parse::<IsolationLevel>().unwrap_err().to_string().contains("`eventual`")
+        );
         for guarantee in ["read-your-writes", "Monotonic Reads", "writes_follow_reads"] {
-            let error = guarantee.parse::<Level>().unwrap_err().to_string();
+            let error = guarantee.parse::<IsolationLevel>().unwrap_err().to_string();
             assert!(error.contains(", the weakest level that includes it"), "{error}");
         }
     }
 
     #[test]
-    fn the_order_of_each_client_is_part_of_causal_consistency() {
-        let [causal, transitive, ser, sequential]: [Level; 4] =
+    fn causal_consistency_includes_session_order() {
+        let [causal, transitive, ser, sequential]: [IsolationLevel; 4] =
             ["causal", "transitive", "ser", "sequential"].map(|name| name.parse().unwrap());
-        assert_eq!(causal.order, Order::Session);
+        assert_eq!(causal.order, OrderConstraint::Session);
         assert!(causal.implies(transitive) && !transitive.implies(causal));
         // Serializability without session order does not imply causal consistency.
         assert!(!ser.implies(causal) && sequential.implies(causal));

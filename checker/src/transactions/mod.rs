@@ -25,70 +25,72 @@
 //! and what is known of the order of writes. `edges` turns a level into points that must come one
 //! after the other. A list shows its order, so a circle decides; where the order is open, `search`
 //! looks for one. `witness` leaves out transactions while the level stays broken, and
-//! `open::definition` tries all orders of what is left.
+//! `ambiguous::brute_force` tries all orders of what is left.
 //!
 //! Where values return, or steps are more than reads, writes and appends, `open` makes such a
 //! history of it first.
 
-mod circle;
+mod ambiguous;
+mod anomaly;
+mod budget;
+mod check_level;
+mod cycle;
 pub mod data;
 mod edges;
-mod effort;
 mod elements;
+mod explain;
+mod explain_anomaly;
 mod facts;
-mod fault;
-mod forced;
+mod finalize;
 mod from_history;
 mod from_operations;
 mod graph;
+mod initial;
 mod interned;
+mod interpret;
+mod json_lines;
 pub mod level;
 mod levels;
-mod lines;
 pub mod online;
-mod open;
-mod orders;
-mod part;
+mod precedence;
 mod proof;
-mod readings;
 mod retried;
-mod ruling;
+mod saturation;
 mod scan;
 mod search;
-mod sentences;
-mod start;
+mod subhistory;
 #[cfg(test)]
 mod tests;
-mod times;
-mod visible;
-mod whole;
+mod version_order;
+mod visibility;
 mod witness;
-mod words;
 mod writers;
 
 use rustc_hash::FxHashMap;
 
+use self::ambiguous::AmbiguousHistoryReport;
+use self::ambiguous::extended::ExtendedOps;
 use self::data::Outcome;
-pub(crate) use self::data::Transactions;
-use self::facts::Facts;
-pub use self::from_history::of_history;
-pub use self::from_operations::{FromOperations, NotTransactions, all_of, of_operations};
-pub use self::level::{Isolation, Level, Order};
-use self::levels::Answers;
-use self::open::Opened;
-use self::open::script::Script;
-pub use self::proof::{LevelProof, NotProved};
-pub(crate) use self::readings::{OtherSpelling, Times};
-pub(crate) use self::scan::{Aside, Scan};
-pub use self::scan::{Scanned, scan, scan_lines};
-pub use self::words::{Shown, Violation};
+pub(crate) use self::data::TxnHistory;
+pub use self::explain::{IsolationViolation, WitnessTransaction};
+use self::facts::TxnFacts;
+pub use self::from_history::parse_transactions;
+pub use self::from_operations::{
+    ConvertedOperations, TxnConversionError, convert_operations, extract_transactions,
+};
+pub(crate) use self::interpret::{QuotingMismatch, TxnIntervals};
+pub use self::level::{Isolation, IsolationLevel, OrderConstraint};
+use self::levels::LevelResults;
+pub use self::proof::{InvalidLevelProof, LevelProof};
+pub(crate) use self::scan::{ScanExtras, TxnScanner};
+pub use self::scan::{ScannedTransactions, scan, scan_lines};
 use crate::sorting::LightSort as _;
 
 /// Maximum number of keys to report as the cause of an undecided level.
-const OPEN_KEYS_SHOWN: usize = 5;
+const REPORTED_KEYS_MAX: usize = 5;
 
 /// The explanation for levels left undecided because the caller cancelled the check.
-const STOPPED: &str = "the check was stopped before it finished";
+const STOPPED_REASON: &str = "the check was stopped before it finished";
 
 /// Limits on the work that an isolation check may do.
 #[derive(Clone, Copy)]
@@ -108,8 +110,8 @@ impl Default for Options<'_> {
 
 impl std::fmt::Debug for Options<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut shown = f.debug_struct("Options");
-        shown.field("steps", &self.steps).field("stop", &self.stop.is_some()).finish()
+        let mut debug = f.debug_struct("Options");
+        debug.field("steps", &self.steps).field("stop", &self.stop.is_some()).finish()
     }
 }
 
@@ -132,7 +134,7 @@ impl<'a> Options<'a> {
     "two transactions wrote {value} to `{key}`, so the checker cannot determine which write a \
      read observed"
 )]
-pub struct Ambiguous {
+pub struct AmbiguousReadError {
     key: String,
     value: String,
 }
@@ -140,7 +142,7 @@ pub struct Ambiguous {
 /// A value that the store may have held before the first transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Before {
+pub struct AssumedInitialValue {
     /// The key that was read.
     pub key: String,
     /// The value that was read although no transaction had written it.
@@ -154,258 +156,315 @@ pub struct Before {
 /// The isolation levels that a history satisfies, violates or leaves undecided.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Levels {
+pub struct IsolationReport {
     /// The strongest levels that are known to hold.
-    pub strongest: Vec<Level>,
+    pub strongest: Vec<IsolationLevel>,
     /// A violation for each of the weakest violated levels.
-    pub violations: Vec<Violation>,
+    pub violations: Vec<IsolationViolation>,
     /// The levels that could not be decided within the budget.
-    pub undecided: Vec<Level>,
+    pub undecided: Vec<IsolationLevel>,
     /// Up to five keys with an unknown version order, if a level is undecided.
     pub open_keys: Vec<String>,
     /// Why levels are undecided and what would decide them, one sentence per reason.
     pub open_because: Vec<String>,
     /// A value that was read before any transaction wrote it. The results assume that the store
     /// held it initially.
-    pub before: Option<Before>,
+    pub before: Option<AssumedInitialValue>,
     /// Number of reads in successful transactions. If there are none, the check is vacuous.
     pub n_reads: usize,
     /// Number of transactions by outcome: ok, failed, unknown.
     pub outcomes: [u64; 3],
     /// The level that the store claims to guarantee, if one was given.
-    pub promised: Option<Level>,
+    pub promised: Option<IsolationLevel>,
     /// The level that the workload is designed to test, if its shape reveals that: Jepsen's
     /// `long-fork` tests prefix consistency.
-    pub asked: Option<Level>,
-    answers: Answers,
+    pub asked: Option<IsolationLevel>,
+    results: LevelResults,
     /// The results for an initially empty store, if the initial value is only an assumption.
-    without_before: Option<Answers>,
+    results_if_empty: Option<LevelResults>,
     /// Whether some transaction read all keys at once.
     reads_all_keys: bool,
     /// Whether each transaction is considered committed.
-    happened: Vec<bool>,
+    committed: Vec<bool>,
     /// Whether a read may have several candidate writers, so that only some orders can be replayed.
-    has_open_reads: bool,
+    has_ambiguous_reads: bool,
     /// Whether the file has invocation and completion times for every transaction.
     pub(crate) has_real_time: bool,
 }
 
-impl Levels {
+impl IsolationReport {
     /// Checks the history against every isolation level.
     ///
     /// # Errors
     /// Never returns an error.
-    pub fn of(all: &Transactions, options: &Options<'_>) -> Result<Levels, Ambiguous> {
-        Ok(Levels::all_of(all, options))
+    pub fn check(
+        history: &TxnHistory,
+        options: &Options<'_>,
+    ) -> Result<IsolationReport, AmbiguousReadError> {
+        Ok(IsolationReport::from_history(history, options))
     }
 
-    pub(crate) fn all_of(all: &Transactions, options: &Options<'_>) -> Levels {
-        let mut levels = Levels::judged(all, options);
-        if levels.holds(Level::STRICT_SERIALIZABLE) != Some(true)
-            && let Some(found) = all.with_found_numbers()
+    pub(crate) fn from_history(history: &TxnHistory, options: &Options<'_>) -> IsolationReport {
+        let mut levels = IsolationReport::check_interpretation(history, options);
+        if levels.holds(IsolationLevel::STRICT_SERIALIZABLE) != Some(true)
+            && let Some(found) = history.with_fetch_and_add()
         {
-            levels = levels.or(Levels::judged(&found, options));
+            levels = levels
+                .merge_interpretations(IsolationReport::check_interpretation(&found, options));
         }
         if !levels.undecided.is_empty() && options.stop.is_some_and(|stop| stop()) {
-            levels.open_because.insert(0, STOPPED.to_owned());
+            levels.open_because.insert(0, STOPPED_REASON.to_owned());
         }
         levels
     }
 
-    fn judged(all: &Transactions, options: &Options<'_>) -> Levels {
-        let is_usual = all.script.is_none() && !all.writes_null();
-        if is_usual && let Ok(mut facts) = Facts::of(all) {
+    fn check_interpretation(history: &TxnHistory, options: &Options<'_>) -> IsolationReport {
+        let is_basic = history.extended_ops.is_none() && !history.writes_null();
+        if is_basic && let Ok(mut facts) = TxnFacts::from_history(history) {
             facts.stop = options.stop;
-            let may_begin_with_values = !all.begins_empty && open::reads_too_early(&facts);
-            let levels = Levels::of_facts(facts, options);
-            if !may_begin_with_values || levels.holds(Level::STRICT_SERIALIZABLE) == Some(true) {
+            let may_begin_with_values =
+                !history.starts_empty && ambiguous::has_premature_read(&facts);
+            let levels = IsolationReport::from_facts(facts, options);
+            if !may_begin_with_values
+                || levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true)
+            {
                 return levels;
             }
             if is_stopped(options) {
-                return levels.without_accusations();
+                return levels.without_violations();
             }
-            let has_begun_empty = open::first_values(all, &Script::of(all)).values.is_empty();
+            let has_begun_empty =
+                ambiguous::initial_state_candidates(history, &ExtendedOps::from_history(history))
+                    .values
+                    .is_empty();
             return if has_begun_empty {
                 levels
             } else {
-                Levels::of_script(all, options, Some(levels.answers.of_those(&levels.happened)))
+                IsolationReport::from_extended_ops(
+                    history,
+                    options,
+                    Some(levels.results.retain_committed(&levels.committed)),
+                )
             };
         }
-        Levels::of_script(all, options, None)
+        IsolationReport::from_extended_ops(history, options, None)
     }
 
     /// Checks a history in which every written value is unique.
-    fn of_facts(facts: Facts<'_>, options: &Options<'_>) -> Levels {
-        let all = facts.all;
-        let answers = Answers::of(&facts, options.steps);
-        let violations = answers.weakest_broken().into_iter().filter_map(|(level, breach)| {
-            Violation::of(all, level, &witness::witness(&facts, level, breach)?)
+    fn from_facts(facts: TxnFacts<'_>, options: &Options<'_>) -> IsolationReport {
+        let history = facts.history;
+        let results = LevelResults::from_facts(&facts, options.steps);
+        let violations = results.weakest_violated().into_iter().filter_map(|(level, cause)| {
+            IsolationViolation::from_witness(
+                history,
+                level,
+                &witness::find_witness(&facts, level, cause)?,
+            )
         });
         let open_keys = || {
-            let points = edges::Points::of(&facts, Level::STRICT_SERIALIZABLE);
-            let keys = points.open_keys().take(OPEN_KEYS_SHOWN);
-            keys.map(|key| all.key_name(key).trim_matches('"').to_owned()).collect()
+            let layout = edges::GraphLayout::new(&facts, IsolationLevel::STRICT_SERIALIZABLE);
+            let keys = layout.unordered_keys().take(REPORTED_KEYS_MAX);
+            keys.map(|key| history.key_name(key).trim_matches('"').to_owned()).collect()
         };
         let violations = violations.collect();
-        let undecided = answers.undecided();
+        let undecided = results.undecided();
         let is_undecided = !undecided.is_empty();
-        let is_uncommitted = |level: &Level| level.isolation == Isolation::ReadUncommitted;
-        let open_because = undecided.iter().any(is_uncommitted).then(|| retried::OPEN.to_owned());
-        Levels {
+        let is_uncommitted = |level: &IsolationLevel| level.isolation == Isolation::ReadUncommitted;
+        let open_because =
+            undecided.iter().any(is_uncommitted).then(|| retried::UNDECIDED_REASON.to_owned());
+        IsolationReport {
             open_because: open_because.into_iter().collect(),
             open_keys: if is_undecided { open_keys() } else { Vec::new() },
-            before: facts.before.map(|before| Before {
-                key: all.key_name(before.key).trim_matches('"').to_owned(),
-                value: all.value_text(before.value),
-                in_list: !all.lists[before.key.0 as usize].is_empty(),
+            before: facts.initial_value_read.map(|before| AssumedInitialValue {
+                key: history.key_name(before.key).trim_matches('"').to_owned(),
+                value: history.value_text(before.value),
+                in_list: !history.longest_lists[before.key.0 as usize].is_empty(),
                 counts: false,
             }),
-            n_reads: n_reads(all),
-            asked: asks_for_forks(all)
-                .then_some(Level { isolation: Isolation::Prefix, order: Order::Free }),
-            ..Levels::with(all, answers, violations, facts.committed)
+            n_reads: count_reads(history),
+            asked: is_long_fork_workload(history).then_some(IsolationLevel {
+                isolation: Isolation::Prefix,
+                order: OrderConstraint::Free,
+            }),
+            ..IsolationReport::from_results(history, results, violations, facts.committed)
         }
     }
 
     /// Checks a history with ambiguous reads or extended operations. `basic_results` are the
     /// results if registers start empty or with a value that no transaction wrote.
-    fn of_script(all: &Transactions, options: &Options<'_>, usual: Option<Answers>) -> Levels {
-        let of_steps = all.script.is_none().then(|| Script::of(all));
-        let Some(script) = all.script.as_deref().or(of_steps.as_ref()) else {
-            return Levels::with(all, Answers::default(), Vec::new(), Vec::new());
+    fn from_extended_ops(
+        history: &TxnHistory,
+        options: &Options<'_>,
+        basic_results: Option<LevelResults>,
+    ) -> IsolationReport {
+        let basic_ops = history.extended_ops.is_none().then(|| ExtendedOps::from_history(history));
+        let Some(ops) = history.extended_ops.as_deref().or(basic_ops.as_ref()) else {
+            return IsolationReport::from_results(
+                history,
+                LevelResults::default(),
+                Vec::new(),
+                Vec::new(),
+            );
         };
-        let judged = open::judge(all, script, options);
-        let n_reads = script.n_reads(all);
-        let happened = vec![true; all.len()];
-        let name = |key: &data::Key| all.key_name(*key).trim_matches('"').to_owned();
+        let report = ambiguous::check_levels(history, ops, options);
+        let n_reads = ops.n_reads(history);
+        let committed = vec![true; history.len()];
+        let name = |key: &data::TxnKey| history.key_name(*key).trim_matches('"').to_owned();
         // Any level that holds relies on this element having been in the list initially.
-        let element = open::first_unappended(all, script).map(|(key, value)| Before {
-            key: name(&key),
-            value: all.value_text(value),
-            in_list: true,
-            counts: false,
+        let element = ambiguous::first_unappended_element(history, ops).map(|(key, value)| {
+            AssumedInitialValue {
+                key: name(&key),
+                value: history.value_text(value),
+                in_list: true,
+                counts: false,
+            }
         });
-        let levels = |judged: Opened| Levels {
+        let levels = |report: AmbiguousHistoryReport| IsolationReport {
             before: element.clone(),
-            open_keys: judged.keys.iter().take(OPEN_KEYS_SHOWN).map(name).collect(),
-            open_because: judged.because,
-            reads_all_keys: script.reads_all_keys,
-            has_open_reads: true,
+            open_keys: report.keys.iter().take(REPORTED_KEYS_MAX).map(name).collect(),
+            open_because: report.undecided_reasons,
+            reads_all_keys: ops.reads_all_keys,
+            has_ambiguous_reads: true,
             n_reads,
-            ..Levels::with(all, judged.answers, judged.violations, happened.clone())
+            ..IsolationReport::from_results(
+                history,
+                report.results,
+                report.violations,
+                committed.clone(),
+            )
         };
-        let is_open =
-            !all.begins_empty && judged.answers.holds(Level::STRICT_SERIALIZABLE) != Some(true);
-        if is_open && is_stopped(options) {
-            return levels(judged).without_accusations();
+        let may_have_initial_values = !history.starts_empty
+            && report.results.holds(IsolationLevel::STRICT_SERIALIZABLE) != Some(true);
+        if may_have_initial_values && is_stopped(options) {
+            return levels(report).without_violations();
         }
-        let starts = if is_open { open::first_values(all, script) } else { Default::default() };
-        let before = starts.values.first().and_then(|first| script.first_of(all, first));
-        let Some((key, value, counts)) = before else { return levels(judged) };
-        let begun =
-            |first: &_| open::judge(all, &script.beginning_with(FxHashMap::clone(first)), options);
-        let mut with_first = begun(&starts.values[0]);
-        let others: Vec<Opened> = starts.values[1..].iter().map(begun).collect();
-        let mut readings: Vec<Answers> = others.iter().map(|other| other.answers.clone()).collect();
-        readings.extend(usual);
-        if !starts.is_whole {
-            readings.push(Answers::default());
+        let initial_states = if may_have_initial_values {
+            ambiguous::initial_state_candidates(history, ops)
+        } else {
+            Default::default()
+        };
+        let before = initial_states
+            .values
+            .first()
+            .and_then(|first| ops.describe_initial_value(history, first));
+        let Some((key, value, counts)) = before else { return levels(report) };
+        let check_from = |first: &_| {
+            ambiguous::check_levels(
+                history,
+                &ops.with_initial_states(FxHashMap::clone(first)),
+                options,
+            )
+        };
+        let mut with_first = check_from(&initial_states.values[0]);
+        let others: Vec<AmbiguousHistoryReport> =
+            initial_states.values[1..].iter().map(check_from).collect();
+        let mut alternatives: Vec<LevelResults> =
+            others.iter().map(|other| other.results.clone()).collect();
+        alternatives.extend(basic_results);
+        if !initial_states.is_complete {
+            alternatives.push(LevelResults::default());
         }
-        if !readings.is_empty() {
-            readings.push(with_first.answers);
-            with_first.answers = Answers::of_any(&readings);
-            let broken = with_first.answers.weakest_broken();
-            let broken: Vec<Level> = broken.into_iter().map(|(level, _)| level).collect();
+        if !alternatives.is_empty() {
+            alternatives.push(with_first.results);
+            with_first.results = LevelResults::from_alternatives(&alternatives);
+            let broken = with_first.results.weakest_violated();
+            let broken: Vec<IsolationLevel> = broken.into_iter().map(|(level, _)| level).collect();
             let mut violations = vec![with_first.violations];
             violations.extend(others.into_iter().map(|other| other.violations));
-            with_first.violations = words::of_levels(&violations, &broken);
+            with_first.violations = explain::merge_violations(&violations, &broken);
         }
-        Levels {
-            before: element.clone().or(Some(Before { key, value, in_list: false, counts })),
-            without_before: element.is_none().then_some(judged.answers),
+        IsolationReport {
+            before: element.clone().or(Some(AssumedInitialValue {
+                key,
+                value,
+                in_list: false,
+                counts,
+            })),
+            results_if_empty: element.is_none().then_some(report.results),
             ..levels(with_first)
         }
     }
 
     /// Merges the reports for the two interpretations of increments: all return the new value, or
     /// all return the old one.
-    fn or(self, other: Levels) -> Levels {
-        let n_holding = |levels: &Levels| {
-            Level::all().filter(|level| levels.holds(*level) == Some(true)).count()
+    fn merge_interpretations(self, other: IsolationReport) -> IsolationReport {
+        let n_holding = |levels: &IsolationReport| {
+            IsolationLevel::all().filter(|level| levels.holds(*level) == Some(true)).count()
         };
         let (better, worse) =
             if n_holding(&other) > n_holding(&self) { (other, self) } else { (self, other) };
-        let answers = Answers::of_any(&[better.answers.clone(), worse.answers]);
-        let broken: Vec<Level> = answers.weakest_broken().iter().map(|(level, _)| *level).collect();
+        let results = LevelResults::from_alternatives(&[better.results.clone(), worse.results]);
+        let broken: Vec<IsolationLevel> =
+            results.weakest_violated().iter().map(|(level, _)| *level).collect();
         let mut violations = Vec::new();
         for level in broken {
             let Some(violation) = better.violation_of(level) else { continue };
-            let mut violation = Violation { level, ..violation.clone() };
+            let mut violation = IsolationViolation { level, ..violation.clone() };
             // The proof must refute both interpretations.
             let others = worse.violations.iter().find(|violation| level.implies(violation.level));
             violation
                 .transactions
                 .extend(others.iter().flat_map(|other| other.transactions.clone()));
-            violation.transactions.light_sort_by_key(|shown| shown.place);
-            violation.transactions.dedup_by_key(|shown| shown.place);
+            violation.transactions.light_sort_by_key(|witness| witness.place);
+            violation.transactions.dedup_by_key(|witness| witness.place);
             violations.push(violation);
         }
-        let (strongest, undecided) = (answers.strongest(), answers.undecided());
-        Levels { answers, strongest, undecided, violations, ..better }
+        let (strongest, undecided) = (results.strongest(), results.undecided());
+        IsolationReport { results, strongest, undecided, violations, ..better }
     }
 
     /// Marks violated levels as undecided, for when no time is left to try other initial states.
-    fn without_accusations(self) -> Levels {
-        let answers = Answers::of_any(&[self.answers, Answers::default()]);
-        let (strongest, undecided) = (answers.strongest(), answers.undecided());
-        Levels { answers, strongest, undecided, violations: Vec::new(), ..self }
+    fn without_violations(self) -> IsolationReport {
+        let results = LevelResults::from_alternatives(&[self.results, LevelResults::default()]);
+        let (strongest, undecided) = (results.strongest(), results.undecided());
+        IsolationReport { results, strongest, undecided, violations: Vec::new(), ..self }
     }
 
-    fn with(
-        all: &Transactions,
-        answers: Answers,
-        violations: Vec<Violation>,
-        happened: Vec<bool>,
-    ) -> Levels {
-        Levels {
-            strongest: answers.strongest(),
+    fn from_results(
+        history: &TxnHistory,
+        results: LevelResults,
+        violations: Vec<IsolationViolation>,
+        committed: Vec<bool>,
+    ) -> IsolationReport {
+        IsolationReport {
+            strongest: results.strongest(),
             violations,
-            undecided: answers.undecided(),
+            undecided: results.undecided(),
             open_keys: Vec::new(),
             open_because: Vec::new(),
             before: None,
             n_reads: 0,
             outcomes: [Outcome::Ok, Outcome::Fail, Outcome::Unknown].map(|outcome| {
-                all.transactions.iter().filter(|one| one.outcome == outcome).count() as u64
+                history.transactions.iter().filter(|one| one.outcome == outcome).count() as u64
             }),
             promised: None,
             asked: None,
-            answers,
-            without_before: None,
+            results,
+            results_if_empty: None,
             reads_all_keys: false,
-            happened,
-            has_open_reads: false,
+            committed,
+            has_ambiguous_reads: false,
             has_real_time: true,
         }
     }
 
     /// Returns whether `level` holds, or `None` if it is undecided.
-    pub fn holds(&self, level: Level) -> Option<bool> {
-        let held = self.answers.holds(level);
+    pub fn holds(&self, level: IsolationLevel) -> Option<bool> {
+        let held = self.results.holds(level);
         // Repeatable read allows phantoms in a read of all rows; otherwise it equals serializable.
         let is_for_rows = self.reads_all_keys && level.isolation == Isolation::RepeatableRead;
         held.filter(|held| *held || !is_for_rows)
     }
 
     /// Returns the assumed initial value, if the result for `level` depends on it.
-    pub fn before_matters(&self, level: Level) -> Option<&Before> {
-        let without = self.without_before.as_ref().map(|answers| answers.holds(level));
-        self.before.as_ref().filter(|_| without != Some(self.answers.holds(level)))
+    pub fn assumed_initial_value(&self, level: IsolationLevel) -> Option<&AssumedInitialValue> {
+        let without = self.results_if_empty.as_ref().map(|results| results.holds(level));
+        self.before.as_ref().filter(|_| without != Some(self.results.holds(level)))
     }
 
     /// Returns the violation of the claimed or tested level or, without such a level, the first
     /// one.
-    pub fn decisive(&self) -> Option<&Violation> {
+    pub fn primary_violation(&self) -> Option<&IsolationViolation> {
         match self.promised.or(self.asked) {
             Some(level) => self.violation_of(level),
             None => self.violations.first(),
@@ -413,7 +472,7 @@ impl Levels {
     }
 
     /// Returns a violation of `level` or of a weaker level.
-    pub fn violation_of(&self, level: Level) -> Option<&Violation> {
+    pub fn violation_of(&self, level: IsolationLevel) -> Option<&IsolationViolation> {
         self.violations.iter().find(|violation| level.implies(violation.level))
     }
 }
@@ -427,61 +486,78 @@ fn is_stopped(options: &Options<'_>) -> bool {
 ///
 /// # Errors
 /// Fails if the proof is not valid for this history.
-pub fn replay(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
-    let as_new = replay_one(all, proof);
-    match (all.with_found_numbers(), proof) {
+pub fn replay(
+    history: &TxnHistory,
+    proof: &LevelProof,
+) -> Result<(IsolationLevel, bool), InvalidLevelProof> {
+    let as_new = replay_interpretation(history, proof);
+    match (history.with_fetch_and_add(), proof) {
         (None, _) => as_new,
-        (Some(found), LevelProof::Holds { .. }) => as_new.or_else(|_| replay_one(&found, proof)),
-        (Some(found), LevelProof::Broken { .. }) => as_new.and_then(|_| replay_one(&found, proof)),
+        (Some(found), LevelProof::Holds { .. }) => {
+            as_new.or_else(|_| replay_interpretation(&found, proof))
+        }
+        (Some(found), LevelProof::Broken { .. }) => {
+            as_new.and_then(|_| replay_interpretation(&found, proof))
+        }
     }
 }
 
 /// Verifies a proof under one interpretation of what increments return.
-fn replay_one(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), NotProved> {
-    let is_usual = all.script.is_none() && !all.writes_null();
-    let facts = if is_usual { Facts::of(all).ok() } else { None };
+fn replay_interpretation(
+    history: &TxnHistory,
+    proof: &LevelProof,
+) -> Result<(IsolationLevel, bool), InvalidLevelProof> {
+    let is_basic = history.extended_ops.is_none() && !history.writes_null();
+    let facts = if is_basic { TxnFacts::from_history(history).ok() } else { None };
     let may_begin_with_values =
-        !all.begins_empty && facts.as_ref().is_none_or(open::reads_too_early);
+        !history.starts_empty && facts.as_ref().is_none_or(ambiguous::has_premature_read);
     if facts.is_some() && !may_begin_with_values {
-        return proof::replay(all, proof);
+        return proof::verify_proof(history, proof);
     }
-    let of_steps = Script::of(all);
-    let script = all.script.as_deref().unwrap_or(&of_steps);
-    let mut starts = match may_begin_with_values {
-        true => open::first_values(all, script).values,
+    let basic_ops = ExtendedOps::from_history(history);
+    let ops = history.extended_ops.as_deref().unwrap_or(&basic_ops);
+    let mut initial_states = match may_begin_with_values {
+        true => ambiguous::initial_state_candidates(history, ops).values,
         false => Vec::new(),
     };
     if facts.is_some() {
         // A violation that is independent of the initial values has an ordinary proof.
         let is_proved = match proof {
-            LevelProof::Holds { .. } => proof::replay(all, proof),
-            LevelProof::Broken { .. } => {
-                proof::replay(&open::without_reads_of(all, &starts), proof)
-            }
+            LevelProof::Holds { .. } => proof::verify_proof(history, proof),
+            LevelProof::Broken { .. } => proof::verify_proof(
+                &ambiguous::without_initial_value_reads(history, &initial_states),
+                proof,
+            ),
         };
         if is_proved.is_ok() {
             return is_proved;
         }
     }
-    if starts.is_empty() {
-        starts.push(FxHashMap::default());
+    if initial_states.is_empty() {
+        initial_states.push(FxHashMap::default());
     }
-    let starts = starts.into_iter().map(|first| open::with_elements(all, script, first));
-    let mut scripts: Vec<Script> = starts.map(|first| script.beginning_with(first)).collect();
-    let named = |name: &str| name.parse::<Level>().map_err(|error| NotProved(error.to_string()));
+    let initial_states = initial_states
+        .into_iter()
+        .map(|first| ambiguous::with_initial_elements(history, ops, first));
+    let mut scripts: Vec<ExtendedOps> =
+        initial_states.map(|first| ops.with_initial_states(first)).collect();
+    let parse_level = |name: &str| {
+        name.parse::<IsolationLevel>().map_err(|error| InvalidLevelProof(error.to_string()))
+    };
     match proof {
         LevelProof::Holds { level, order } => {
-            let level = named(level)?;
-            scripts.push(script.clone());
-            let replayed = |script| open::replay::holds(all, script, level, order);
+            let level = parse_level(level)?;
+            scripts.push(ops.clone());
+            let replayed = |ops| ambiguous::replay::verify_order(history, ops, level, order);
             let found = scripts.iter().map(replayed).reduce(Result::or).unwrap_or(Ok(()));
-            found.map_err(NotProved)?;
+            found.map_err(InvalidLevelProof)?;
             Ok((level, true))
         }
         LevelProof::Broken { level, transactions } => {
-            let level = named(level)?;
-            scripts.iter().try_for_each(|script| {
-                open::replay::broken(all, script, level, transactions).map_err(NotProved)
+            let level = parse_level(level)?;
+            scripts.iter().try_for_each(|ops| {
+                ambiguous::replay::verify_violation(history, ops, level, transactions)
+                    .map_err(InvalidLevelProof)
             })?;
             Ok((level, false))
         }
@@ -489,30 +565,41 @@ fn replay_one(all: &Transactions, proof: &LevelProof) -> Result<(Level, bool), N
 }
 
 /// Returns whether each transaction writes 1 to one key or only reads, as in Jepsen's `long-fork`.
-fn asks_for_forks(all: &Transactions) -> bool {
-    let one = data::Value::small(1);
+fn is_long_fork_workload(history: &TxnHistory) -> bool {
+    let one = data::TxnValue::small(1);
     let mut has = [false; 2];
-    let mut fits = |place: u32| match all.steps(place) {
+    let mut fits = |txn: u32| match history.ops_of(txn) {
         [only] => {
             has[0] = true;
-            matches!(only.step(), data::Step::Write(value) if Some(value) == one)
+            matches!(only.op(), data::MicroOp::Write(value) if Some(value) == one)
         }
         steps => {
             has[1] = true;
-            let writes = |packed: &data::Packed| {
-                matches!(packed.step(), data::Step::Append(_) | data::Step::Write(_))
+            let writes = |packed: &data::PackedMicroOp| {
+                matches!(packed.op(), data::MicroOp::Append(_) | data::MicroOp::Write(_))
             };
             !steps.iter().any(writes)
         }
     };
-    (0..all.len() as u32).all(&mut fits) && has == [true; 2]
+    (0..history.len() as u32).all(&mut fits) && has == [true; 2]
 }
 
-fn n_reads(all: &Transactions) -> usize {
-    let places = 0..all.len() as u32;
-    let ended = places.filter(|&place| all.transactions[place as usize].outcome == Outcome::Ok);
-    let is_read = |packed: &&data::Packed| {
-        !matches!(packed.step(), data::Step::Append(_) | data::Step::Write(_))
+fn count_reads(history: &TxnHistory) -> usize {
+    let txns = 0..history.len() as u32;
+    let ended = txns.filter(|&txn| history.transactions[txn as usize].outcome == Outcome::Ok);
+    let is_read = |packed: &&data::PackedMicroOp| {
+        !matches!(packed.op(), data::MicroOp::Append(_) | data::MicroOp::Write(_))
     };
-    ended.map(|place| all.steps(place).iter().filter(is_read).count()).sum()
+    ended.map(|txn| history.ops_of(txn).iter().filter(is_read).count()).sum()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AmbiguousReadError as Ambiguous, AssumedInitialValue as Before,
+    ConvertedOperations as FromOperations, InvalidLevelProof as NotProved, IsolationLevel as Level,
+    IsolationReport as Levels, IsolationViolation as Violation, OrderConstraint as Order,
+    ScannedTransactions as Scanned, TxnConversionError as NotTransactions,
+    WitnessTransaction as Shown, convert_operations as of_operations,
+    extract_transactions as all_of, parse_transactions as of_history,
+};

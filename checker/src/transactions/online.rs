@@ -5,53 +5,63 @@
 //! twentieth, so all checks together cost about twenty times one full check, however long the run
 //! is.
 
-use super::level::Level;
-use super::scan::Scan;
-use super::{Levels, Options, Violation};
+use super::level::IsolationLevel;
+use super::scan::TxnScanner;
+use super::{IsolationReport, IsolationViolation, Options};
 
 /// Minimum number of new completed transactions before each check.
-const FEWEST: usize = 200;
+const CHECK_INTERVAL_MIN: usize = 200;
 
 /// Edge visits allowed per level. The final check of the whole history has a larger budget.
-const STEPS: u64 = 20_000_000;
+const ONLINE_STEPS: u64 = 20_000_000;
 
 /// An incremental isolation checker that consumes history lines in recorded order.
 #[derive(Debug)]
-pub struct Online {
-    scan: Scan,
-    level: Level,
-    n_ended: usize,
-    next: usize,
+pub struct OnlineTxnChecker {
+    scanner: TxnScanner,
+    level: IsolationLevel,
+    n_completed: usize,
+    next_check_at: usize,
 }
 
-impl Online {
+impl OnlineTxnChecker {
     /// Creates a checker of `level` for a store that starts empty.
-    pub fn new(level: Level) -> Online {
-        Online { scan: Scan::of_queue(), level, n_ended: 0, next: FEWEST }
+    pub fn new(level: IsolationLevel) -> OnlineTxnChecker {
+        OnlineTxnChecker {
+            scanner: TxnScanner::for_live_run(),
+            level,
+            n_completed: 0,
+            next_check_at: CHECK_INTERVAL_MIN,
+        }
     }
 
     /// Consumes a line and returns the violation, if a check was due and found one. The outer
     /// `None` means that the line is not a transaction, so checking cannot continue.
-    pub fn take(&mut self, line: &[u8]) -> Option<Option<Violation>> {
-        let n_ended = self.scan.n_ended();
-        self.scan.line(line)?;
-        self.n_ended += self.scan.n_ended() - n_ended;
-        if self.n_ended < self.next {
+    pub fn push_line(&mut self, line: &[u8]) -> Option<Option<IsolationViolation>> {
+        let n_completed = self.scanner.n_completed();
+        self.scanner.parse_line(line)?;
+        self.n_completed += self.scanner.n_completed() - n_completed;
+        if self.n_completed < self.next_check_at {
             return Some(None);
         }
-        self.next = self.n_ended + FEWEST.max(self.n_ended / 20);
-        Some(self.judge())
+        self.next_check_at = self.n_completed + CHECK_INTERVAL_MIN.max(self.n_completed / 20);
+        Some(self.check())
     }
 
     /// Checks the lines consumed so far and returns a violation of the level, if any.
-    pub fn judge(&self) -> Option<Violation> {
-        let all = self.scan.clone().finish()?.ok()?;
-        let levels = Levels::of(&all, &Options::default().with_steps(STEPS)).ok()?;
+    pub fn check(&self) -> Option<IsolationViolation> {
+        let history = self.scanner.clone().finish()?.ok()?;
+        let levels =
+            IsolationReport::check(&history, &Options::default().with_steps(ONLINE_STEPS)).ok()?;
         (levels.holds(self.level) == Some(false))
             .then(|| levels.violation_of(self.level).cloned())
             .flatten()
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::OnlineTxnChecker as Online;
 
 #[cfg(test)]
 mod tests {
@@ -64,8 +74,8 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_update_is_seen_while_others_go_on() {
-        let mut online = Online::new("si".parse().expect("a level"));
+    fn detects_a_lost_update_during_the_run() {
+        let mut online = OnlineTxnChecker::new("si".parse().expect("a level"));
         let mut seen_at = None;
         for number in 0..2_000_u64 {
             // From transaction 500 on, both transactions of a pair read the same version of their
@@ -76,12 +86,12 @@ mod tests {
             } else {
                 format!("[[\"r\",{key},null],[\"w\",{key},{number}]]")
             };
-            let asked = format!("[[\"r\",{key},null],[\"w\",{key},{number}]]");
+            let request = format!("[[\"r\",{key},null],[\"w\",{key},{number}]]");
             assert_eq!(
-                online.take(line("invoke", 10 * number, process, &asked).as_bytes()),
+                online.push_line(line("invoke", 10 * number, process, &request).as_bytes()),
                 Some(None)
             );
-            let found = online.take(line("ok", 10 * number + 5, process, &read).as_bytes());
+            let found = online.push_line(line("ok", 10 * number + 5, process, &read).as_bytes());
             if let Some(violation) = found.expect("a transaction") {
                 assert_eq!(violation.anomaly, "lost update");
                 seen_at = Some(number);
@@ -93,8 +103,8 @@ mod tests {
 
     #[test]
     fn other_operations_end_the_check() {
-        let mut online = Online::new(Level::STRICT_SERIALIZABLE);
+        let mut online = OnlineTxnChecker::new(IsolationLevel::STRICT_SERIALIZABLE);
         let other = br#"{"time":1,"type":"invoke","process":0,"f":"transfer","value":{}}"#;
-        assert_eq!(online.take(other), None);
+        assert_eq!(online.push_line(other), None);
     }
 }

@@ -5,53 +5,58 @@
 
 use rustc_hash::FxHashSet;
 
-use super::data::{Key, Outcome, Step, Transactions, Value};
-use super::facts::Facts;
-use super::level::Level;
-use super::open::holds_by_definition;
-use super::part::part;
-use super::ruling::{Ruling, ruling};
-use super::writers::Writers;
+use super::ambiguous::holds_by_definition;
+use super::check_level::{LevelResult, check_level};
+use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
+use super::facts::TxnFacts;
+use super::level::IsolationLevel;
+use super::subhistory::subhistory;
+use super::writers::WriterIndex;
 
 /// The explanation for read uncommitted being undecided because of a retried append.
-pub(super) const OPEN: &str = "a client appended the same element again after a failed append, so the checker cannot tell \
+pub(super) const UNDECIDED_REASON: &str = "a client appended the same element again after a failed append, so the checker cannot tell \
      which attempt a read observed; append each element only once";
 
 /// Maximum number of transactions for brute force, which runs many times per witness.
-const TRIED_MAX: usize = 6;
+const BRUTE_FORCE_MAX: usize = 6;
 
 /// Returns whether an apparent violation of read uncommitted stands whichever attempt of a retried
 /// append was observed.
-pub(super) fn is_broken_anyway(all: &Transactions, level: Level, budget: &mut u64) -> bool {
-    let retried = writers(all);
+pub(super) fn is_violated_despite_retries(
+    history: &TxnHistory,
+    level: IsolationLevel,
+    budget: &mut u64,
+) -> bool {
+    let retried = retried_appenders(history);
     if retried.is_empty() {
         return true;
     }
-    if all.len() <= TRIED_MAX {
-        return !holds_by_definition(all, level);
+    if history.len() <= BRUTE_FORCE_MAX {
+        return !holds_by_definition(history, level);
     }
-    let others: Vec<u32> = (0..all.len() as u32).filter(|place| !retried.contains(place)).collect();
-    let Ok(others) = part(all, &Writers::of(all), &others) else { return false };
-    let Ok(facts) = Facts::of(&others) else { return false };
-    matches!(ruling(&facts, level, budget), Ruling::Broken(_))
+    let others: Vec<u32> = (0..history.len() as u32).filter(|txn| !retried.contains(txn)).collect();
+    let Ok(others) = subhistory(history, &WriterIndex::new(history), &others) else { return false };
+    let Ok(facts) = TxnFacts::from_history(&others) else { return false };
+    matches!(check_level(&facts, level, budget), LevelResult::Violated(_))
 }
 
 /// Returns the transactions, failed or not, that appended an element that was retried.
-fn writers(all: &Transactions) -> FxHashSet<u32> {
-    let appends = |place: u32| {
-        all.steps(place).iter().filter_map(|packed| match packed.step() {
-            Step::Append(value) => Some((packed.key(), value)),
+fn retried_appenders(history: &TxnHistory) -> FxHashSet<u32> {
+    let appends = |txn: u32| {
+        history.ops_of(txn).iter().filter_map(|packed| match packed.op() {
+            MicroOp::Append(value) => Some((packed.key(), value)),
             _ => None,
         })
     };
-    let has_failed = |place: &u32| all.transactions[*place as usize].outcome == Outcome::Fail;
-    let places = || 0..all.len() as u32;
-    let failed: FxHashSet<(Key, Value)> = places().filter(has_failed).flat_map(appends).collect();
-    let is_again = |place: &u32| appends(*place).any(|append| failed.contains(&append));
-    let again: FxHashSet<(Key, Value)> = places()
-        .filter(|place| !has_failed(place) && is_again(place))
+    let has_failed = |txn: &u32| history.transactions[*txn as usize].outcome == Outcome::Fail;
+    let txns = || 0..history.len() as u32;
+    let failed: FxHashSet<(TxnKey, TxnValue)> =
+        txns().filter(has_failed).flat_map(appends).collect();
+    let is_again = |txn: &u32| appends(*txn).any(|append| failed.contains(&append));
+    let again: FxHashSet<(TxnKey, TxnValue)> = txns()
+        .filter(|txn| !has_failed(txn) && is_again(txn))
         .flat_map(appends)
         .filter(|append| failed.contains(append))
         .collect();
-    places().filter(|&place| appends(place).any(|append| again.contains(&append))).collect()
+    txns().filter(|&txn| appends(txn).any(|append| again.contains(&append))).collect()
 }

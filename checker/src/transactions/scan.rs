@@ -4,20 +4,23 @@
 //! what a nemesis says. At the first line of another shape it gives up, and the history is read by
 //! [`formats`](crate::formats), which knows everything and takes longer.
 
-mod aside;
 mod clock;
 mod cursor;
-mod written;
+mod extras;
+mod write_hash;
 
 use std::io::{self, BufRead};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-pub(crate) use self::aside::Aside;
-use self::clock::Clock;
-use self::cursor::{Cursor, Word};
-use self::written::Written;
-use super::data::{Builder, Ended, Key, Outcome, Refused, Seen, Transactions, Value};
+use self::clock::ScanClock;
+use self::cursor::{LineCursor, ScalarToken};
+pub(crate) use self::extras::ScanExtras;
+use self::write_hash::WriteHash;
+use super::data::{
+    Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnKey, TxnReadResult,
+    TxnValue,
+};
 use crate::sorting::LightSort as _;
 
 /// Parses the transactions of a file, or returns `None` if the fast parser does not support its
@@ -27,17 +30,17 @@ use crate::sorting::LightSort as _;
 /// Fails if the source cannot be read.
 pub fn scan(
     source: impl BufRead,
-    begins_empty: bool,
-) -> io::Result<Option<Result<Transactions, Refused>>> {
-    Ok(scan_lines(source, begins_empty)?.map(|read| read.map(|scanned| scanned.transactions)))
+    starts_empty: bool,
+) -> io::Result<Option<Result<TxnHistory, TxnHistoryError>>> {
+    Ok(scan_lines(source, starts_empty)?.map(|read| read.map(|scanned| scanned.transactions)))
 }
 
 /// The transactions of a scanned file, and whether their timestamps have ties.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-pub struct Scanned {
+pub struct ScannedTransactions {
     /// The transactions, in invocation order.
-    pub transactions: Transactions,
+    pub transactions: TxnHistory,
     /// Whether a completion and the next invocation have the same timestamp, so that only line
     /// order separates them.
     pub has_ties: bool,
@@ -49,46 +52,48 @@ pub struct Scanned {
 /// Fails if the source cannot be read.
 pub fn scan_lines(
     mut source: impl BufRead,
-    begins_empty: bool,
-) -> io::Result<Option<Result<Scanned, Refused>>> {
-    let mut scan = Scan::of_file(begins_empty);
+    starts_empty: bool,
+) -> io::Result<Option<Result<ScannedTransactions, TxnHistoryError>>> {
+    let mut scanner = TxnScanner::for_file(starts_empty);
     let mut line = Vec::new();
     while source.read_until(b'\n', &mut line)? > 0 {
-        if scan.line(&line).is_none() {
+        if scanner.parse_line(&line).is_none() {
             return Ok(None);
         }
         line.clear();
     }
-    let has_ties = scan.has_ties();
-    Ok(scan.finish().map(|read| read.map(|transactions| Scanned { transactions, has_ties })))
+    let has_ties = scanner.has_ties();
+    Ok(scanner
+        .finish()
+        .map(|read| read.map(|transactions| ScannedTransactions { transactions, has_ties })))
 }
 
 /// The latest invocation of a process, and whether it is still pending.
 #[derive(Debug, Clone)]
-struct Open {
+struct TxnInvocation {
     invoked_ns: u64,
     line: u32,
     /// The invocation's value, as written in the file.
-    asked: Vec<u8>,
+    request: Vec<u8>,
     /// Hash of the values to be written; `None` if the request is only a name such as `:read`.
-    written: Option<Written>,
-    state: State,
+    written: Option<WriteHash>,
+    state: ScanProcessState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum ScanProcessState {
     Idle,
-    Open,
+    Pending,
     /// The process had an indeterminate outcome and invokes nothing further.
     Retired,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Scan {
-    builder: Builder,
-    open: FxHashMap<u64, Open>,
+pub(crate) struct TxnScanner {
+    builder: TxnHistoryBuilder,
+    invocations: FxHashMap<u64, TxnInvocation>,
     lines: u32,
-    clock: Clock,
+    clock: ScanClock,
     /// Whether the file is EDN; `None` before the first operation.
     is_edn: Option<bool>,
     /// The closing bracket that is expected, if the operations are wrapped in a list.
@@ -97,18 +102,18 @@ pub(crate) struct Scan {
     /// The `:index` of the previous EDN line; the outer `None` means that there was no line yet.
     last_index: Option<Option<u64>>,
     /// Collects nemesis events and errors, if the caller asked for them.
-    aside: Option<Aside>,
+    extras: Option<ScanExtras>,
     /// The keys from which an empty list was read.
-    empty: FxHashSet<Key>,
-    list: Vec<Value>,
+    empty_list_keys: FxHashSet<TxnKey>,
+    list: Vec<TxnValue>,
     name: String,
     /// Hash of the values that the most recently parsed transaction wrote.
-    written: Written,
+    written: WriteHash,
 }
 
 /// The fields of one history line.
 #[derive(Default)]
-struct Line<'l> {
+struct ScannedLine<'l> {
     kind: Option<&'l [u8]>,
     process: Option<u64>,
     is_named_process: bool,
@@ -118,41 +123,41 @@ struct Line<'l> {
     value: Option<&'l [u8]>,
     error: Option<&'l [u8]>,
     /// Whether the value has already been parsed into the builder.
-    is_taken: bool,
+    is_value_parsed: bool,
     /// Hash of the written values, if the value was already validated as a transaction.
-    checked: Option<Written>,
+    checked: Option<WriteHash>,
 }
 
-impl Scan {
+impl TxnScanner {
     /// Creates a scanner for a history file.
-    pub(crate) fn of_file(begins_empty: bool) -> Scan {
-        let mut scan = Scan::default();
-        if begins_empty {
-            scan.builder.begins_empty();
+    pub(crate) fn for_file(starts_empty: bool) -> TxnScanner {
+        let mut scanner = TxnScanner::default();
+        if starts_empty {
+            scanner.builder.assume_empty_start();
         }
-        scan
+        scanner
     }
 
     /// Creates a scanner for lines in the order of a recorder's queue, for a store that starts
     /// empty.
-    pub(super) fn of_queue() -> Scan {
-        let mut scan = Scan::of_file(true);
-        scan.clock.is_queue = true;
-        scan
+    pub(super) fn for_live_run() -> TxnScanner {
+        let mut scanner = TxnScanner::for_file(true);
+        scanner.clock.is_live = true;
+        scanner
     }
 
     /// Makes the scanner also collect nemesis events and errors.
-    pub(crate) fn with_aside(self) -> Scan {
-        Scan { aside: Some(Aside::default()), ..self }
+    pub(crate) fn with_extras(self) -> TxnScanner {
+        TxnScanner { extras: Some(ScanExtras::default()), ..self }
     }
 
     /// Returns the collected nemesis events and errors, and stops collecting.
-    pub(crate) fn take_aside(&mut self) -> Aside {
-        self.aside.take().unwrap_or_default()
+    pub(crate) fn take_extras(&mut self) -> ScanExtras {
+        self.extras.take().unwrap_or_default()
     }
 
     /// Returns the number of completed transactions.
-    pub(super) fn n_ended(&self) -> usize {
+    pub(super) fn n_completed(&self) -> usize {
         self.builder.len()
     }
 
@@ -172,35 +177,35 @@ impl Scan {
     }
 
     /// Parses one line. Returns `None` if the fast parser does not support it.
-    pub(crate) fn line(&mut self, bytes: &[u8]) -> Option<()> {
+    pub(crate) fn parse_line(&mut self, bytes: &[u8]) -> Option<()> {
         self.lines = self.lines.checked_add(1)?;
-        let Some(mut cursor) = self.begin(bytes)? else { return Some(()) };
-        let mut line = Line::default();
+        let Some(mut cursor) = self.open_operation(bytes)? else { return Some(()) };
+        let mut line = ScannedLine::default();
         let mut is_first = true;
         while cursor.has_more(is_first, b'}')? {
             is_first = false;
-            self.field(&mut cursor, &mut line)?;
+            self.parse_field(&mut cursor, &mut line)?;
         }
-        if self.closer.is_some() && cursor.next() == self.closer {
+        if self.closer.is_some() && cursor.peek() == self.closer {
             cursor.at += 1;
             self.is_closed = true;
         }
         if !cursor.is_at_end() {
             return None;
         }
-        self.operation(&line, bytes)
+        self.record_operation(&line, bytes)
     }
 
     /// Returns a cursor just past the opening brace of the line's operation, or `Some(None)` if the
     /// line has no operation.
-    fn begin<'l>(&mut self, bytes: &'l [u8]) -> Option<Option<Cursor<'l>>> {
+    fn open_operation<'l>(&mut self, bytes: &'l [u8]) -> Option<Option<LineCursor<'l>>> {
         let is_edn = self.is_edn.unwrap_or_default();
-        let mut cursor = Cursor::new(bytes, is_edn);
-        let Some(mut first) = cursor.next() else { return Some(None) };
+        let mut cursor = LineCursor::new(bytes, is_edn);
+        let Some(mut first) = cursor.peek() else { return Some(None) };
         if self.is_edn.is_none() && matches!(first, b'[' | b'(') {
             self.closer = Some(if first == b'[' { b']' } else { b')' });
             cursor.at += 1;
-            first = match cursor.next() {
+            first = match cursor.peek() {
                 Some(next) => next,
                 None => return Some(None),
             };
@@ -213,61 +218,65 @@ impl Scan {
             return None;
         }
         cursor.at += 1;
-        let is_keyword = cursor.next()? == b':';
+        let is_keyword = cursor.peek()? == b':';
         cursor.is_edn = *self.is_edn.get_or_insert(is_keyword);
         // A JSON array of operations is converted to plain lines before it reaches the scanner.
         let is_known = cursor.is_edn == is_keyword && (is_keyword || self.closer.is_none());
         is_known.then_some(Some(cursor))
     }
 
-    fn field<'l>(&mut self, cursor: &mut Cursor<'l>, line: &mut Line<'l>) -> Option<()> {
-        let name = cursor.name()?;
+    fn parse_field<'l>(
+        &mut self,
+        cursor: &mut LineCursor<'l>,
+        line: &mut ScannedLine<'l>,
+    ) -> Option<()> {
+        let name = cursor.parse_name()?;
         if !cursor.is_edn {
             cursor.expect(b':')?;
         }
-        let next = cursor.next()?;
+        let next = cursor.peek()?;
         // A duplicate field is an error, which the general parser reports.
         match name {
-            b"type" if line.kind.is_none() => line.kind = Some(cursor.name()?),
-            b"f" if line.f.is_none() => line.f = Some(cursor.name()?),
-            b"time" if line.time.is_none() => line.time = Some(cursor.number()?),
-            b"index" if line.index.is_none() => line.index = Some(cursor.number()?),
+            b"type" if line.kind.is_none() => line.kind = Some(cursor.parse_name()?),
+            b"f" if line.f.is_none() => line.f = Some(cursor.parse_name()?),
+            b"time" if line.time.is_none() => line.time = Some(cursor.parse_number()?),
+            b"index" if line.index.is_none() => line.index = Some(cursor.parse_number()?),
             b"process" if line.process.is_none() && !line.is_named_process => {
                 if next.is_ascii_digit() {
-                    line.process = Some(cursor.number()?);
+                    line.process = Some(cursor.parse_number()?);
                 } else {
-                    line.is_named_process = matches!(cursor.name()?, b"nemesis" | b"harness");
+                    line.is_named_process = matches!(cursor.parse_name()?, b"nemesis" | b"harness");
                     line.is_named_process.then_some(())?;
                 }
             }
-            b"value" if line.value.is_none() && !line.is_taken => {
+            b"value" if line.value.is_none() && !line.is_value_parsed => {
                 let is_txn = line.f == Some(b"txn");
                 if is_txn && line.kind == Some(b"ok") {
-                    self.steps(cursor, true)?;
-                    line.is_taken = true;
+                    self.parse_micro_ops(cursor, true)?;
+                    line.is_value_parsed = true;
                 } else if is_txn && line.kind.is_some() && next == b'[' {
                     let begin = cursor.at;
-                    line.checked = Some(check(cursor)?);
+                    line.checked = Some(validate_micro_ops(cursor)?);
                     line.value = Some(&cursor.bytes[begin..cursor.at]);
                 } else {
-                    line.value = Some(cursor.skip()?);
+                    line.value = Some(cursor.skip_value()?);
                 }
             }
-            b"error" if line.error.is_none() => line.error = Some(cursor.skip()?),
-            b"node" if !cursor.is_edn => drop(cursor.name()?),
+            b"error" if line.error.is_none() => line.error = Some(cursor.skip_value()?),
+            b"node" if !cursor.is_edn => drop(cursor.parse_name()?),
             // Only live runs have this field.
-            b"link" if self.clock.is_queue => drop(cursor.skip()?),
+            b"link" if self.clock.is_live => drop(cursor.skip_value()?),
             // Nemesis events may have arbitrary fields.
-            _ if line.is_named_process => drop(cursor.skip()?),
+            _ if line.is_named_process => drop(cursor.skip_value()?),
             _ => return None,
         }
         Some(())
     }
 
-    fn operation(&mut self, line: &Line<'_>, bytes: &[u8]) -> Option<()> {
+    fn record_operation(&mut self, line: &ScannedLine<'_>, bytes: &[u8]) -> Option<()> {
         let is_edn = self.is_edn();
         // The `:index` field defines the order in EDN, so it must increase from line to line.
-        if is_edn && !self.clock.is_queue {
+        if is_edn && !self.clock.is_live {
             let last = self.last_index.replace(line.index);
             let is_next = last.is_none_or(|last| last.is_some() == line.index.is_some())
                 && (line.index.is_none() || last.is_none_or(|last| last < line.index));
@@ -276,102 +285,115 @@ impl Scan {
         if line.is_named_process {
             (line.kind? == b"info").then_some(())?;
             let time_ns = match is_edn {
-                true => self.clock.time_ns(line.time, true)?,
+                true => self.clock.next_time_ns(line.time, true)?,
                 false => line.time.unwrap_or_default(),
             };
             let number = self.lines;
-            if let Some(aside) = &mut self.aside {
-                aside.marks.push((number, time_ns, bytes.to_vec()));
+            if let Some(extras) = &mut self.extras {
+                extras.marks.push((number, time_ns, bytes.to_vec()));
             }
             return Some(());
         }
         (line.f? == b"txn").then_some(())?;
-        let time_ns = self.clock.time_ns(line.time, is_edn)?;
+        let time_ns = self.clock.next_time_ns(line.time, is_edn)?;
         let (process, number) = (line.process?, self.lines);
         if line.kind? == b"invoke" {
-            let written = self.check_asked(line)?;
-            self.clock.has_ties |= self.clock.ended_ns == Some(time_ns);
-            let open = self.open.entry(process).or_insert_with(|| Open {
+            let written = self.validate_request(line)?;
+            self.clock.has_ties |= self.clock.last_completion_ns == Some(time_ns);
+            let invocation = self.invocations.entry(process).or_insert_with(|| TxnInvocation {
                 invoked_ns: 0,
                 line: 0,
-                asked: Vec::new(),
+                request: Vec::new(),
                 written: None,
-                state: State::Idle,
+                state: ScanProcessState::Idle,
             });
-            (open.state == State::Idle && line.error.is_none()).then_some(())?;
-            open.asked.clear();
-            open.asked.extend_from_slice(line.value?);
-            open.written = written;
-            (open.invoked_ns, open.line, open.state) = (time_ns, number, State::Open);
+            (invocation.state == ScanProcessState::Idle && line.error.is_none()).then_some(())?;
+            invocation.request.clear();
+            invocation.request.extend_from_slice(line.value?);
+            invocation.written = written;
+            (invocation.invoked_ns, invocation.line, invocation.state) =
+                (time_ns, number, ScanProcessState::Pending);
             return Some(());
         }
         let (outcome, state) = match line.kind? {
-            b"ok" => (Outcome::Ok, State::Idle),
-            b"fail" => (Outcome::Fail, State::Idle),
-            b"info" => (Outcome::Unknown, State::Retired),
+            b"ok" => (Outcome::Ok, ScanProcessState::Idle),
+            b"fail" => (Outcome::Fail, ScanProcessState::Idle),
+            b"info" => (Outcome::Unknown, ScanProcessState::Retired),
             _ => return None,
         };
-        let open = self.open.get_mut(&process).filter(|open| open.state == State::Open)?;
-        open.state = state;
-        let (invoked_ns, lines, asked) = (open.invoked_ns, [open.line, number], open.written);
+        let invocation = self
+            .invocations
+            .get_mut(&process)
+            .filter(|invocation| invocation.state == ScanProcessState::Pending)?;
+        invocation.state = state;
+        let (invoked_ns, lines, request) =
+            (invocation.invoked_ns, [invocation.line, number], invocation.written);
         if outcome != Outcome::Unknown {
-            self.clock.ended_ns = Some(time_ns);
+            self.clock.last_completion_ns = Some(time_ns);
         }
         if outcome != Outcome::Ok {
-            let asked = std::mem::take(&mut open.asked);
-            line.value.map_or(Some(None), |_| self.check_asked(line))?;
-            self.steps(&mut Cursor::new(&asked, is_edn), false)?;
-        } else if !line.is_taken {
-            let mut cursor = Cursor::new(line.value?, is_edn);
-            self.steps(&mut cursor, true)?;
+            let request = std::mem::take(&mut invocation.request);
+            line.value.map_or(Some(None), |_| self.validate_request(line))?;
+            self.parse_micro_ops(&mut LineCursor::new(&request, is_edn), false)?;
+        } else if !line.is_value_parsed {
+            let mut cursor = LineCursor::new(line.value?, is_edn);
+            self.parse_micro_ops(&mut cursor, true)?;
             cursor.is_at_end().then_some(())?;
         }
         // Leave it to the general parser if the response writes other values than the request.
-        (self.clock.is_queue || asked.is_none_or(|asked| asked == self.written)).then_some(())?;
-        if let (Some(aside), Some(error)) = (&mut self.aside, line.error) {
-            aside.keep_error(number, error);
+        (self.clock.is_live || request.is_none_or(|request| request == self.written))
+            .then_some(())?;
+        if let (Some(extras), Some(error)) = (&mut self.extras, line.error) {
+            extras.record_error(number, error);
         }
-        self.builder.end(Ended { process, invoked_ns, returned_ns: time_ns, lines, outcome });
+        self.builder.end(TxnCompletion {
+            process,
+            invoked_ns,
+            returned_ns: time_ns,
+            lines,
+            outcome,
+        });
         Some(())
     }
 
     /// Validates the value of an invocation and returns the hash of its writes. The value may be
     /// just a name such as `:read`, whose operations are known only on success.
-    fn check_asked(&self, line: &Line<'_>) -> Option<Option<Written>> {
+    fn validate_request(&self, line: &ScannedLine<'_>) -> Option<Option<WriteHash>> {
         if line.checked.is_some() {
             return Some(line.checked);
         }
-        let mut cursor = Cursor::new(line.value?, self.is_edn());
-        let written = match cursor.next()? {
-            b'[' => Some(check(&mut cursor)?),
-            _ => matches!(cursor.word()?, Word::Text(_) | Word::Keyword(_)).then_some(None)?,
+        let mut cursor = LineCursor::new(line.value?, self.is_edn());
+        let written = match cursor.peek()? {
+            b'[' => Some(validate_micro_ops(&mut cursor)?),
+            _ => matches!(cursor.parse_scalar()?, ScalarToken::Text(_) | ScalarToken::Keyword(_))
+                .then_some(None)?,
         };
         cursor.is_at_end().then_some(written)
     }
 
     /// Parses the micro-operations of a transaction into the builder, skipping reads unless
     /// `with_reads` is set.
-    fn steps(&mut self, cursor: &mut Cursor<'_>, with_reads: bool) -> Option<()> {
-        self.written = Written::default();
+    fn parse_micro_ops(&mut self, cursor: &mut LineCursor<'_>, with_reads: bool) -> Option<()> {
+        self.written = WriteHash::default();
         cursor.expect(b'[')?;
         let mut is_first = true;
         while cursor.has_more(is_first, b']')? {
             is_first = false;
-            let what = begin_step(cursor)?;
-            let key = self.key(key(cursor.word()?)?)?;
+            let function = parse_op_function(cursor)?;
+            let key = self.intern_key(non_null_key(cursor.parse_scalar()?)?)?;
             cursor.has_more(false, b']')?.then_some(())?;
-            match what {
+            match function {
                 b"append" | b"w" | b"write" => {
-                    let word = cursor.word()?;
-                    self.written.add(word);
-                    let value = self.value(word)?;
-                    match what {
+                    let token = cursor.parse_scalar()?;
+                    self.written.add(token);
+                    let value = self.intern_value(token)?;
+                    match function {
                         b"append" => self.builder.append(key, value),
                         _ => self.builder.write(key, value),
                     }
                 }
-                b"r" | b"read" if !with_reads => drop(cursor.skip()?),
-                b"r" | b"read" => self.read(key, cursor)?,
+                b"r" | b"read" if !with_reads => drop(cursor.skip_value()?),
+                b"r" | b"read" => self.parse_read_result(key, cursor)?,
                 _ => return None,
             }
             (!cursor.has_more(false, b']')?).then_some(())?;
@@ -379,20 +401,20 @@ impl Scan {
         Some(())
     }
 
-    fn key(&mut self, word: Word<'_>) -> Option<Key> {
-        if let Word::Number(_, digits) = word {
+    fn intern_key(&mut self, token: ScalarToken<'_>) -> Option<TxnKey> {
+        if let ScalarToken::Number(_, digits) = token {
             return Some(self.builder.key(std::str::from_utf8(digits).ok()?));
         }
-        self.name(word)?;
+        self.quote_token(token)?;
         Some(self.builder.key(&self.name))
     }
 
     /// Stores a string or keyword in `self.name` as a JSON string. EDN keywords keep their colon.
-    fn name(&mut self, word: Word<'_>) -> Option<()> {
-        let (begin, name) = match word {
-            Word::Text(name) => ("\"", name),
-            Word::Keyword(name) => ("\":", name),
-            Word::Nothing | Word::Number(..) => return None,
+    fn quote_token(&mut self, token: ScalarToken<'_>) -> Option<()> {
+        let (begin, name) = match token {
+            ScalarToken::Text(name) => ("\"", name),
+            ScalarToken::Keyword(name) => ("\":", name),
+            ScalarToken::Null | ScalarToken::Number(..) => return None,
         };
         self.name.clear();
         self.name.push_str(begin);
@@ -401,63 +423,66 @@ impl Scan {
         Some(())
     }
 
-    fn value(&mut self, word: Word<'_>) -> Option<Value> {
-        if let Word::Number(number, _) = word {
+    fn intern_value(&mut self, token: ScalarToken<'_>) -> Option<TxnValue> {
+        if let ScalarToken::Number(number, _) = token {
             return Some(
-                Value::small(number).unwrap_or_else(|| self.builder.value(&number.to_string())),
+                TxnValue::small(number).unwrap_or_else(|| self.builder.value(&number.to_string())),
             );
         }
-        self.name(word)?;
+        self.quote_token(token)?;
         Some(self.builder.value(&self.name))
     }
 
-    fn read(&mut self, key: Key, cursor: &mut Cursor<'_>) -> Option<()> {
-        if cursor.next()? != b'[' {
-            match cursor.word()? {
-                Word::Nothing => self.builder.read(key, Seen::Nothing),
-                word => {
-                    let value = self.value(word)?;
-                    self.builder.read(key, Seen::Value(value));
+    fn parse_read_result(&mut self, key: TxnKey, cursor: &mut LineCursor<'_>) -> Option<()> {
+        if cursor.peek()? != b'[' {
+            match cursor.parse_scalar()? {
+                ScalarToken::Null => self.builder.read(key, TxnReadResult::Nothing),
+                token => {
+                    let value = self.intern_value(token)?;
+                    self.builder.read(key, TxnReadResult::Value(value));
                 }
             }
             return Some(());
         }
         cursor.at += 1;
         self.list.clear();
-        cursor.small_numbers(&mut self.list);
+        cursor.parse_small_numbers(&mut self.list);
         let mut has_more = !self.list.is_empty() || cursor.has_more(true, b']')?;
         while has_more {
-            let value = self.value(cursor.word()?)?;
+            let value = self.intern_value(cursor.parse_scalar()?)?;
             self.list.push(value);
             has_more = cursor.has_more(false, b']')?;
         }
         if self.list.is_empty() {
-            self.empty.insert(key);
+            self.empty_list_keys.insert(key);
         }
-        self.builder.read(key, Seen::List(&self.list));
+        self.builder.read(key, TxnReadResult::List(&self.list));
         Some(())
     }
 
     /// Returns the history, or `None` if the file is empty, truncated or needs the general parser.
-    pub(crate) fn finish(mut self) -> Option<Result<Transactions, Refused>> {
+    pub(crate) fn finish(mut self) -> Option<Result<TxnHistory, TxnHistoryError>> {
         if self.closer.is_some() && !self.is_closed {
             return None;
         }
-        let mut open: Vec<(u64, Open)> =
-            self.open.drain().filter(|(_, open)| open.state == State::Open).collect();
-        open.light_sort_by_key(|(_, open)| open.line);
-        for (process, open) in open {
-            self.steps(&mut Cursor::new(&open.asked, self.is_edn()), false)?;
-            self.builder.end(Ended {
+        let mut pending: Vec<(u64, TxnInvocation)> = self
+            .invocations
+            .drain()
+            .filter(|(_, pending)| pending.state == ScanProcessState::Pending)
+            .collect();
+        pending.light_sort_by_key(|(_, pending)| pending.line);
+        for (process, pending) in pending {
+            self.parse_micro_ops(&mut LineCursor::new(&pending.request, self.is_edn()), false)?;
+            self.builder.end(TxnCompletion {
                 process,
-                invoked_ns: open.invoked_ns,
+                invoked_ns: pending.invoked_ns,
                 returned_ns: u64::MAX,
-                lines: [open.line, 0],
+                lines: [pending.line, 0],
                 outcome: Outcome::Unknown,
             });
         }
         // In a register, an empty list differs from null, which this parser cannot represent.
-        if self.builder.writes_any_of(&self.empty) {
+        if self.builder.writes_any_of(&self.empty_list_keys) {
             return None;
         }
         // An empty file has no recognisable format.
@@ -466,25 +491,25 @@ impl Scan {
 }
 
 /// Validates and skips the micro-operations of a transaction. Returns the hash of its writes.
-fn check(cursor: &mut Cursor<'_>) -> Option<Written> {
-    let mut written = Written::default();
+fn validate_micro_ops(cursor: &mut LineCursor<'_>) -> Option<WriteHash> {
+    let mut written = WriteHash::default();
     cursor.expect(b'[')?;
     let mut is_first = true;
     while cursor.has_more(is_first, b']')? {
         is_first = false;
-        let what = begin_step(cursor)?;
-        matches!(what, b"append" | b"w" | b"write" | b"r" | b"read").then_some(())?;
-        key(cursor.word()?)?;
+        let function = parse_op_function(cursor)?;
+        matches!(function, b"append" | b"w" | b"write" | b"r" | b"read").then_some(())?;
+        non_null_key(cursor.parse_scalar()?)?;
         cursor.has_more(false, b']')?.then_some(())?;
-        if cursor.next()? == b'[' {
+        if cursor.peek()? == b'[' {
             // A read's result is not known yet, but some clients send an empty list as a
             // placeholder.
             cursor.at += 1;
             (!cursor.has_more(true, b']')?).then_some(())?;
-        } else if matches!(what, b"r" | b"read") {
-            cursor.word()?;
+        } else if matches!(function, b"r" | b"read") {
+            cursor.parse_scalar()?;
         } else {
-            written.add(cursor.word()?);
+            written.add(cursor.parse_scalar()?);
         }
         (!cursor.has_more(false, b']')?).then_some(())?;
     }
@@ -492,14 +517,14 @@ fn check(cursor: &mut Cursor<'_>) -> Option<Written> {
 }
 
 /// Parses the start of a micro-operation and returns its function, leaving the cursor at the key.
-fn begin_step<'l>(cursor: &mut Cursor<'l>) -> Option<&'l [u8]> {
+fn parse_op_function<'l>(cursor: &mut LineCursor<'l>) -> Option<&'l [u8]> {
     cursor.expect(b'[')?;
     cursor.has_more(true, b']')?.then_some(())?;
-    let what = cursor.name()?;
-    cursor.has_more(false, b']')?.then_some(what)
+    let function = cursor.parse_name()?;
+    cursor.has_more(false, b']')?.then_some(function)
 }
 
 /// Returns `token` if it is a valid key, which null is not.
-fn key(word: Word<'_>) -> Option<Word<'_>> {
-    (word != Word::Nothing).then_some(word)
+fn non_null_key(token: ScalarToken<'_>) -> Option<ScalarToken<'_>> {
+    (token != ScalarToken::Null).then_some(token)
 }

@@ -2,88 +2,89 @@
 
 use rustc_hash::FxHashMap;
 
-use super::data::{Key, Outcome, Step, Transactions, Value};
+use super::data::{MicroOp, Outcome, TxnHistory, TxnKey, TxnValue};
 
 /// Identifies one write: its transaction and its position among that transaction's writes to the
 /// key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Writer {
+pub(super) struct WriteRef {
     pub(super) transaction: u32,
     /// Twice the number of the transaction's earlier writes to the key, plus one if this is its
     /// last.
-    place: u32,
+    nth_and_last: u32,
 }
 
-impl Writer {
+impl WriteRef {
     /// Returns the number of earlier writes to the key in the same transaction.
     pub(super) fn nth(self) -> u32 {
-        self.place >> 1
+        self.nth_and_last >> 1
     }
 
     /// Returns whether this is the transaction's last write to the key.
     pub(super) fn is_last(self) -> bool {
-        self.place & 1 == 1
+        self.nth_and_last & 1 == 1
     }
 }
 
 /// The result of [`WriterIndex::find`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
-    Nobody,
-    One(Writer),
+pub(super) enum WriterLookup {
+    Unwritten,
+    Unique(WriteRef),
     /// Several writes may have produced the value, so a read of it is ambiguous.
-    Several,
+    Ambiguous,
 }
 
 /// All writes of a history, sorted by key and value.
-pub(super) struct Writers {
+pub(super) struct WriterIndex {
     /// The offset of each key's first write in `writes`.
-    begins: Vec<u32>,
-    writes: Vec<(Value, Writer)>,
+    offsets: Vec<u32>,
+    writes: Vec<(TxnValue, WriteRef)>,
 }
 
-impl Writers {
-    pub(super) fn of(all: &Transactions) -> Writers {
-        let mut begins = vec![0_u32; all.n_keys() + 1];
+impl WriterIndex {
+    pub(super) fn new(history: &TxnHistory) -> WriterIndex {
+        let mut offsets = vec![0_u32; history.n_keys() + 1];
         let written = |step| match step {
-            Step::Append(value) | Step::Write(value) => Some(value),
+            MicroOp::Append(value) | MicroOp::Write(value) => Some(value),
             _ => None,
         };
-        for packed in &all.steps {
-            if written(packed.step()).is_some() {
-                begins[packed.key().0 as usize + 1] += 1;
+        for packed in &history.micro_ops {
+            if written(packed.op()).is_some() {
+                offsets[packed.key().0 as usize + 1] += 1;
             }
         }
-        for key in 0..all.n_keys() {
-            begins[key + 1] += begins[key];
+        for key in 0..history.n_keys() {
+            offsets[key + 1] += offsets[key];
         }
-        let nobody = (Value(0), Writer { transaction: 0, place: 0 });
-        let mut writes = vec![nobody; begins[all.n_keys()] as usize];
-        let mut next = begins.clone();
+        let placeholder = (TxnValue(0), WriteRef { transaction: 0, nth_and_last: 0 });
+        let mut writes = vec![placeholder; offsets[history.n_keys()] as usize];
+        let mut next = offsets.clone();
         // For each key, the index in `writes` of the latest write so far.
-        let mut newest = vec![u32::MAX; all.n_keys()];
-        for transaction in 0..all.len() as u32 {
-            for packed in all.steps(transaction) {
-                let Some(value) = written(packed.step()) else { continue };
+        let mut newest = vec![u32::MAX; history.n_keys()];
+        for transaction in 0..history.len() as u32 {
+            for packed in history.ops_of(transaction) {
+                let Some(value) = written(packed.op()) else { continue };
                 let key = packed.key().0 as usize;
                 let before = writes.get_mut(newest[key] as usize);
                 let nth = match before.filter(|(_, writer)| writer.transaction == transaction) {
                     Some((_, writer)) => {
-                        writer.place &= !1;
+                        writer.nth_and_last &= !1;
                         writer.nth() + 1
                     }
                     None => 0,
                 };
                 newest[key] = next[key];
-                writes[next[key] as usize] = (value, Writer { transaction, place: nth << 1 | 1 });
+                writes[next[key] as usize] =
+                    (value, WriteRef { transaction, nth_and_last: nth << 1 | 1 });
                 next[key] += 1;
             }
         }
-        for key in 0..all.n_keys() {
-            let writes = &mut writes[begins[key] as usize..begins[key + 1] as usize];
+        for key in 0..history.n_keys() {
+            let writes = &mut writes[offsets[key] as usize..offsets[key + 1] as usize];
             writes.sort_by_key(|(value, _)| *value);
         }
-        Writers { begins, writes }
+        WriterIndex { offsets, writes }
     }
 
     /// Returns the total number of writes.
@@ -92,48 +93,52 @@ impl Writers {
     }
 
     /// Looks up the write of `value` to `key`. An aborted write counts only if there is no other.
-    pub(super) fn find(&self, all: &Transactions, key: Key, value: Value) -> Found {
-        self.find_at(all, self.places(key, value))
+    pub(super) fn find(&self, history: &TxnHistory, key: TxnKey, value: TxnValue) -> WriterLookup {
+        self.find_in_range(history, self.range_of(key, value))
     }
 
     /// Like [`WriterIndex::find`], for a value whose [range](WriterIndex::range_of) is already
     /// known.
-    pub(super) fn find_at(&self, all: &Transactions, places: std::ops::Range<usize>) -> Found {
-        let mut found = Found::Nobody;
+    pub(super) fn find_in_range(
+        &self,
+        history: &TxnHistory,
+        range: std::ops::Range<usize>,
+    ) -> WriterLookup {
+        let mut found = WriterLookup::Unwritten;
         let mut failed = None;
-        for place in places {
-            let writer = self.writes[place].1;
-            let outcome = all.transactions[writer.transaction as usize].outcome;
+        for index in range {
+            let writer = self.writes[index].1;
+            let outcome = history.transactions[writer.transaction as usize].outcome;
             found = match found {
                 _ if outcome == Outcome::Fail => {
                     failed.get_or_insert(writer);
                     found
                 }
-                Found::Nobody => Found::One(writer),
-                _ => Found::Several,
+                WriterLookup::Unwritten => WriterLookup::Unique(writer),
+                _ => WriterLookup::Ambiguous,
             };
         }
         match (found, failed) {
-            (Found::Nobody, Some(writer)) => Found::One(writer),
+            (WriterLookup::Unwritten, Some(writer)) => WriterLookup::Unique(writer),
             _ => found,
         }
     }
 
     /// Returns the write at an index from [`WriterIndex::range_of`].
-    pub(super) fn at(&self, place: usize) -> Writer {
-        self.writes[place].1
+    pub(super) fn write_at(&self, index: usize) -> WriteRef {
+        self.writes[index].1
     }
 
     /// Returns the indexes of all writes of `value` to `key`.
-    pub(super) fn places(&self, key: Key, value: Value) -> std::ops::Range<usize> {
+    pub(super) fn range_of(&self, key: TxnKey, value: TxnValue) -> std::ops::Range<usize> {
         let key = key.0 as usize;
-        let first = self.begins[key] as usize;
-        let writes = &self.writes[first..self.begins[key + 1] as usize];
+        let first = self.offsets[key] as usize;
+        let writes = &self.writes[first..self.offsets[key + 1] as usize];
         // Values are usually consecutive integers, so try direct indexing before a binary search.
         let guess = writes.first().and_then(|first| value.0.checked_sub(first.0.0));
         let guessed = guess
-            .map(|place| place as usize)
-            .filter(|place| writes.get(*place).is_some_and(|write| write.0 == value));
+            .map(|index| index as usize)
+            .filter(|index| writes.get(*index).is_some_and(|write| write.0 == value));
         let mut begin = guessed.unwrap_or_else(|| writes.partition_point(|write| write.0 < value));
         while begin > 0 && writes[begin - 1].0 == value {
             begin -= 1;
@@ -143,32 +148,37 @@ impl Writers {
     }
 
     /// Returns all transactions that wrote a value that one of `txns` wrote to the same key.
-    pub(super) fn of_same_values(&self, all: &Transactions, places: &[u32]) -> Vec<u32> {
-        let steps = places.iter().flat_map(|&place| all.steps(place));
-        let written = steps.filter_map(|packed| match packed.step() {
-            Step::Append(value) | Step::Write(value) => Some((packed.key(), value)),
+    pub(super) fn writers_of_same_values(&self, history: &TxnHistory, txns: &[u32]) -> Vec<u32> {
+        let steps = txns.iter().flat_map(|&index| history.ops_of(index));
+        let written = steps.filter_map(|packed| match packed.op() {
+            MicroOp::Append(value) | MicroOp::Write(value) => Some((packed.key(), value)),
             _ => None,
         });
-        let same = written.flat_map(|(key, value)| self.places(key, value));
-        same.map(|place| self.at(place).transaction).collect()
+        let same = written.flat_map(|(key, value)| self.range_of(key, value));
+        same.map(|index| self.write_at(index).transaction).collect()
     }
 
     /// Returns the first element that `list` contains more often than it was appended. An element
     /// that was never appended may be initial, and may occur any number of times.
-    pub(super) fn doubled(&self, key: Key, list: &[Value]) -> Option<Value> {
-        let mut counts: FxHashMap<Value, usize> = FxHashMap::default();
+    pub(super) fn first_duplicate(&self, key: TxnKey, list: &[TxnValue]) -> Option<TxnValue> {
+        let mut counts: FxHashMap<TxnValue, usize> = FxHashMap::default();
         list.iter().copied().find(|&value| {
             let count = counts.entry(value).or_default();
             *count += 1;
-            *count > 1 && (1..*count).contains(&self.places(key, value).len())
+            *count > 1 && (1..*count).contains(&self.range_of(key, value).len())
         })
     }
 
     /// Returns the transaction that wrote `value` to `key`, if it is unique.
-    pub(super) fn writer(&self, all: &Transactions, key: Key, value: Value) -> Option<u32> {
-        match self.find(all, key, value) {
-            Found::One(writer) => Some(writer.transaction),
-            Found::Nobody | Found::Several => None,
+    pub(super) fn unique_writer(
+        &self,
+        history: &TxnHistory,
+        key: TxnKey,
+        value: TxnValue,
+    ) -> Option<u32> {
+        match self.find(history, key, value) {
+            WriterLookup::Unique(writer) => Some(writer.transaction),
+            WriterLookup::Unwritten | WriterLookup::Ambiguous => None,
         }
     }
 }

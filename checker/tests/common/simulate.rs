@@ -14,7 +14,7 @@ use super::certain;
 
 /// Workload and fault parameters of a simulated history.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Flags {
+pub(crate) struct HistgenOptions {
     pub(crate) operations: usize,
     pub(crate) clients: usize,
     pub(crate) keys: usize,
@@ -25,16 +25,16 @@ pub(crate) struct Flags {
     pub(crate) domain: u64,
     /// Fraction of operations that never complete.
     pub(crate) unknown: f64,
-    pub(crate) fault: Fault,
+    pub(crate) fault: InjectedAnomaly,
     pub(crate) seed: u64,
     /// Maximum number of seeds to try for a definite violation. Must be at least 1.
     pub(crate) seeds: u64,
 }
 
-impl Default for Flags {
+impl Default for HistgenOptions {
     /// Returns the defaults of `histgen`.
-    fn default() -> Flags {
-        Flags {
+    fn default() -> HistgenOptions {
+        HistgenOptions {
             operations: 1_000,
             clients: 5,
             keys: 1,
@@ -42,7 +42,7 @@ impl Default for Flags {
             cas: 0.0,
             domain: 0,
             unknown: 0.0,
-            fault: Fault::None,
+            fault: InjectedAnomaly::None,
             seed: 1,
             seeds: 20,
         }
@@ -51,7 +51,7 @@ impl Default for Flags {
 
 /// An anomaly injected once, in the second half of the history.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Fault {
+pub(crate) enum InjectedAnomaly {
     None,
     /// A read sees a value that was overwritten before it began.
     Stale,
@@ -69,7 +69,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 
 /// Function and arguments of a simulated operation.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Does {
+pub(crate) enum HistgenAction {
     Read,
     Write(i64),
     /// Compare-and-set with the expected and the new value.
@@ -78,38 +78,38 @@ pub(crate) enum Does {
 
 /// A simulated register operation and its result.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Operation {
+pub(crate) struct HistgenOperation {
     pub(crate) process: u32,
     pub(crate) key: u32,
-    pub(crate) does: Does,
+    pub(crate) action: HistgenAction,
     /// Value returned by a read.
-    pub(crate) saw: i64,
+    pub(crate) observed: i64,
     /// Whether a compare-and-set found the expected value.
-    pub(crate) found: bool,
+    pub(crate) cas_succeeded: bool,
     pub(crate) invoked_ns: u64,
     pub(crate) returned_ns: u64,
 }
 
-impl Operation {
+impl HistgenOperation {
     pub(crate) fn is_unknown(&self) -> bool {
         self.returned_ns == NEVER
     }
 
     /// Returns the written value if the operation definitely changed the register.
-    pub(crate) fn wrote(&self) -> Option<i64> {
-        match self.does {
+    pub(crate) fn definite_write(&self) -> Option<i64> {
+        match self.action {
             _ if self.is_unknown() => None,
-            Does::Write(value) => Some(value),
-            Does::Cas(_, new) if self.found => Some(new),
+            HistgenAction::Write(value) => Some(value),
+            HistgenAction::Cas(_, new) if self.cas_succeeded => Some(new),
             _ => None,
         }
     }
 
     /// Returns the written value if the operation may have changed the register.
-    pub(crate) fn may_have_written(&self) -> Option<i64> {
-        match self.does {
-            Does::Write(value) => Some(value),
-            Does::Cas(_, new) if self.found || self.is_unknown() => Some(new),
+    pub(crate) fn possible_write(&self) -> Option<i64> {
+        match self.action {
+            HistgenAction::Write(value) => Some(value),
+            HistgenAction::Cas(_, new) if self.cas_succeeded || self.is_unknown() => Some(new),
             _ => None,
         }
     }
@@ -125,36 +125,38 @@ const SLOW_FACTOR: f64 = 20.0;
 const SEED_STEP: u64 = 1_000_003;
 
 /// A simulated register history.
-pub(crate) struct Simulated {
+pub(crate) struct HistgenHistory {
     /// Operations in invocation order.
-    pub(crate) operations: Vec<Operation>,
+    pub(crate) operations: Vec<HistgenOperation>,
     /// Whether the verdict is known by construction. If not, the injected anomaly may have left the
     /// history linearizable.
     pub(crate) is_certain: bool,
 }
 
 /// Returns the history of the first seed that gives a known verdict, or of the last seed tried.
-pub(crate) fn simulate(flags: &Flags) -> Simulated {
-    let mut seed = flags.seed;
+pub(crate) fn simulate(options: &HistgenOptions) -> HistgenHistory {
+    let mut seed = options.seed;
     loop {
-        let mut operations = Simulation::of(flags, seed).run();
-        let is_certain = match flags.fault {
-            Fault::None => true,
-            Fault::Stale => certain::plant_stale_read(&mut operations, flags),
-            Fault::Lost | Fault::Double => certain::has_impossible_read(&operations, flags.keys),
+        let mut operations = HistgenSimulation::new(options, seed).run();
+        let is_certain = match options.fault {
+            InjectedAnomaly::None => true,
+            InjectedAnomaly::Stale => certain::inject_stale_read(&mut operations, options),
+            InjectedAnomaly::Lost | InjectedAnomaly::Double => {
+                certain::has_impossible_read(&operations, options.keys)
+            }
         };
         seed += SEED_STEP;
-        if is_certain || seed == flags.seed + flags.seeds * SEED_STEP {
-            return Simulated { operations, is_certain };
+        if is_certain || seed == options.seed + options.seeds * SEED_STEP {
+            return HistgenHistory { operations, is_certain };
         }
     }
 }
 
 /// The SplitMix64 generator, as used by `histgen`.
-struct Chance(u64);
+struct HistgenRng(u64);
 
-impl Chance {
-    fn draw(&mut self) -> u64 {
+impl HistgenRng {
+    fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut bits = self.0;
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -163,35 +165,35 @@ impl Chance {
     }
 
     /// Returns a uniform sample from `0.0..1.0`.
-    fn share(&mut self) -> f64 {
-        (self.draw() >> 11) as f64 / (1_u64 << 53) as f64
+    fn next_f64(&mut self) -> f64 {
+        (self.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        self.draw() % bound.max(1)
+        self.next_u64() % bound.max(1)
     }
 
     fn exponential(&mut self, mean: f64) -> u64 {
-        (-(1.0 - self.share()).ln() * mean) as u64
+        (-(1.0 - self.next_f64()).ln() * mean) as u64
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Event {
+enum HistgenEvent {
     /// The client with this index invokes its next operation.
     Invoke(usize),
     /// The operation with this index takes effect.
     Effect(usize),
 }
 
-struct Simulation<'a> {
-    flags: &'a Flags,
-    chance: Chance,
-    operations: Vec<Operation>,
-    held: Vec<i64>,
+struct HistgenSimulation<'a> {
+    options: &'a HistgenOptions,
+    rng: HistgenRng,
+    operations: Vec<HistgenOperation>,
+    registers: Vec<i64>,
     /// Event queue, ordered by time and then by scheduling order.
-    events: BinaryHeap<Reverse<(u64, u64, Event)>>,
-    planned: u64,
+    events: BinaryHeap<Reverse<(u64, u64, HistgenEvent)>>,
+    n_scheduled: u64,
     process_of: Vec<u32>,
     next_process: u32,
     newest: i64,
@@ -199,16 +201,16 @@ struct Simulation<'a> {
     faulty: bool,
 }
 
-impl<'a> Simulation<'a> {
-    fn of(flags: &'a Flags, seed: u64) -> Simulation<'a> {
-        let clients = u32::try_from(flags.clients).expect("clients are few");
-        Simulation {
-            flags,
-            chance: Chance(seed),
-            operations: Vec::with_capacity(flags.operations),
-            held: vec![NULL; flags.keys],
+impl<'a> HistgenSimulation<'a> {
+    fn new(options: &'a HistgenOptions, seed: u64) -> HistgenSimulation<'a> {
+        let clients = u32::try_from(options.clients).expect("clients are few");
+        HistgenSimulation {
+            options,
+            rng: HistgenRng(seed),
+            operations: Vec::with_capacity(options.operations),
+            registers: vec![NULL; options.keys],
             events: BinaryHeap::new(),
-            planned: 0,
+            n_scheduled: 0,
             process_of: (0..clients).collect(),
             next_process: clients,
             newest: 0,
@@ -217,121 +219,122 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    fn run(mut self) -> Vec<Operation> {
-        for client in 0..self.flags.clients {
-            let time_ns = self.chance.below(LATENCY_NS as u64 + 1) + 1;
-            self.plan(time_ns, Event::Invoke(client));
+    fn run(mut self) -> Vec<HistgenOperation> {
+        for client in 0..self.options.clients {
+            let time_ns = self.rng.below(LATENCY_NS as u64 + 1) + 1;
+            self.schedule(time_ns, HistgenEvent::Invoke(client));
         }
         while let Some(Reverse((time_ns, _, event))) = self.events.pop() {
             match event {
-                Event::Invoke(_) if self.operations.len() >= self.flags.operations => {}
-                Event::Invoke(client) => self.invoke(client, time_ns),
-                Event::Effect(place) => self.take_effect(place),
+                HistgenEvent::Invoke(_) if self.operations.len() >= self.options.operations => {}
+                HistgenEvent::Invoke(client) => self.invoke(client, time_ns),
+                HistgenEvent::Effect(index) => self.take_effect(index),
             }
         }
         self.operations
     }
 
-    fn plan(&mut self, time_ns: u64, event: Event) {
-        self.planned += 1;
-        self.events.push(Reverse((time_ns, self.planned, event)));
+    fn schedule(&mut self, time_ns: u64, event: HistgenEvent) {
+        self.n_scheduled += 1;
+        self.events.push(Reverse((time_ns, self.n_scheduled, event)));
     }
 
     fn invoke(&mut self, client: usize, time_ns: u64) {
-        let key = self.chance.below(self.flags.keys as u64) as usize;
-        let does = self.draw_operation(key);
-        let mut latency_ns = LATENCY_NS * 0.1 + self.chance.exponential(LATENCY_NS * 0.9) as f64;
-        if self.chance.share() < SLOW_SHARE {
+        let key = self.rng.below(self.options.keys as u64) as usize;
+        let action = self.random_action(key);
+        let mut latency_ns = LATENCY_NS * 0.1 + self.rng.exponential(LATENCY_NS * 0.9) as f64;
+        if self.rng.next_f64() < SLOW_SHARE {
             latency_ns *= SLOW_FACTOR;
         }
         let latency_ns = latency_ns as u64 + 2;
-        let unknown = self.chance.share() < self.flags.unknown;
-        let place = self.operations.len();
-        self.operations.push(Operation {
+        let unknown = self.rng.next_f64() < self.options.unknown;
+        let index = self.operations.len();
+        self.operations.push(HistgenOperation {
             process: self.process_of[client],
             key: key as u32,
-            does,
-            saw: NULL,
-            found: false,
+            action,
+            observed: NULL,
+            cas_succeeded: false,
             invoked_ns: time_ns,
             returned_ns: if unknown { NEVER } else { time_ns + latency_ns },
         });
         if unknown {
-            self.plan_unknown(client, place, time_ns);
+            self.schedule_indeterminate(client, index, time_ns);
         } else {
-            self.plan_known(client, place, time_ns, latency_ns);
+            self.schedule_completed(client, index, time_ns, latency_ns);
         }
     }
 
-    fn draw_operation(&mut self, key: usize) -> Does {
-        let kind = self.chance.share();
-        if kind < self.flags.read {
-            return Does::Read;
+    fn random_action(&mut self, key: usize) -> HistgenAction {
+        let kind = self.rng.next_f64();
+        if kind < self.options.read {
+            return HistgenAction::Read;
         }
-        if kind >= self.flags.read + self.flags.cas {
-            return Does::Write(self.fresh());
+        if kind >= self.options.read + self.options.cas {
+            return HistgenAction::Write(self.next_value());
         }
-        let held = self.held[key];
-        let expected = if held != NULL && self.chance.share() < 0.7 {
+        let held = self.registers[key];
+        let expected = if held != NULL && self.rng.next_f64() < 0.7 {
             held
-        } else if self.flags.domain == 0 {
-            (self.newest - self.chance.below(50) as i64).max(0)
+        } else if self.options.domain == 0 {
+            (self.newest - self.rng.below(50) as i64).max(0)
         } else {
-            self.chance.below(self.flags.domain) as i64
+            self.rng.below(self.options.domain) as i64
         };
-        Does::Cas(expected, self.fresh())
+        HistgenAction::Cas(expected, self.next_value())
     }
 
-    fn fresh(&mut self) -> i64 {
-        if self.flags.domain == 0 {
+    fn next_value(&mut self) -> i64 {
+        if self.options.domain == 0 {
             self.newest += 1;
             self.newest
         } else {
-            self.chance.below(self.flags.domain) as i64
+            self.rng.below(self.options.domain) as i64
         }
     }
 
-    fn plan_unknown(&mut self, client: usize, place: usize, time_ns: u64) {
-        if self.chance.share() < 0.5 {
-            let late = self.chance.share() < 0.1;
+    fn schedule_indeterminate(&mut self, client: usize, index: usize, time_ns: u64) {
+        if self.rng.next_f64() < 0.5 {
+            let late = self.rng.next_f64() < 0.1;
             let mean_ns = if late { LATENCY_NS * 1_000.0 } else { LATENCY_NS };
-            let at_ns = time_ns + 1 + self.chance.exponential(mean_ns);
-            self.plan(at_ns, Event::Effect(place));
+            let at_ns = time_ns + 1 + self.rng.exponential(mean_ns);
+            self.schedule(at_ns, HistgenEvent::Effect(index));
         }
         self.process_of[client] = self.next_process;
         self.next_process += 1;
-        self.plan(time_ns + (LATENCY_NS * 10.0) as u64, Event::Invoke(client));
+        self.schedule(time_ns + (LATENCY_NS * 10.0) as u64, HistgenEvent::Invoke(client));
     }
 
-    fn plan_known(&mut self, client: usize, place: usize, time_ns: u64, latency_ns: u64) {
-        let at_ns = time_ns + 1 + self.chance.below(latency_ns - 1);
-        self.plan(at_ns, Event::Effect(place));
-        let next_ns = time_ns + latency_ns + 1 + self.chance.below(LATENCY_NS as u64 / 50 + 1);
-        self.plan(next_ns, Event::Invoke(client));
-        let is_write = matches!(self.operations[place].does, Does::Write(_));
-        if self.faulty || !is_write || 2 * place < self.flags.operations {
+    fn schedule_completed(&mut self, client: usize, index: usize, time_ns: u64, latency_ns: u64) {
+        let at_ns = time_ns + 1 + self.rng.below(latency_ns - 1);
+        self.schedule(at_ns, HistgenEvent::Effect(index));
+        let next_ns = time_ns + latency_ns + 1 + self.rng.below(LATENCY_NS as u64 / 50 + 1);
+        self.schedule(next_ns, HistgenEvent::Invoke(client));
+        let is_write = matches!(self.operations[index].action, HistgenAction::Write(_));
+        if self.faulty || !is_write || 2 * index < self.options.operations {
             return;
         }
-        match self.flags.fault {
-            Fault::Lost => self.lost = Some(place),
-            Fault::Double => {
-                self.plan(time_ns + latency_ns + (LATENCY_NS * 5.0) as u64, Event::Effect(place))
-            }
-            Fault::None | Fault::Stale => return,
+        match self.options.fault {
+            InjectedAnomaly::Lost => self.lost = Some(index),
+            InjectedAnomaly::Double => self.schedule(
+                time_ns + latency_ns + (LATENCY_NS * 5.0) as u64,
+                HistgenEvent::Effect(index),
+            ),
+            InjectedAnomaly::None | InjectedAnomaly::Stale => return,
         }
         self.faulty = true;
     }
 
-    fn take_effect(&mut self, place: usize) {
-        let operation = &mut self.operations[place];
-        let held = &mut self.held[operation.key as usize];
-        match operation.does {
-            Does::Read => operation.saw = *held,
-            Does::Write(value) if self.lost != Some(place) => *held = value,
-            Does::Write(_) => {}
-            Does::Cas(expected, new) => {
-                operation.found = *held == expected;
-                if operation.found {
+    fn take_effect(&mut self, index: usize) {
+        let operation = &mut self.operations[index];
+        let held = &mut self.registers[operation.key as usize];
+        match operation.action {
+            HistgenAction::Read => operation.observed = *held,
+            HistgenAction::Write(value) if self.lost != Some(index) => *held = value,
+            HistgenAction::Write(_) => {}
+            HistgenAction::Cas(expected, new) => {
+                operation.cas_succeeded = *held == expected;
+                if operation.cas_succeeded {
                     *held = new;
                 }
             }
@@ -343,20 +346,23 @@ impl<'a> Simulation<'a> {
 ///
 /// # Errors
 /// Fails if writing to `out` fails.
-pub(crate) fn write(operations: &[Operation], out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn write_history(
+    operations: &[HistgenOperation],
+    out: &mut impl Write,
+) -> io::Result<()> {
     for operation in operations {
-        let Operation { process, key, invoked_ns, .. } = operation;
-        let (f, asked) = match operation.does {
-            Does::Read => ("read", "null".to_owned()),
-            Does::Write(value) => ("write", value.to_string()),
-            Does::Cas(expected, new) => ("cas", format!("[{expected},{new}]")),
+        let HistgenOperation { process, key, invoked_ns, .. } = operation;
+        let (f, argument) = match operation.action {
+            HistgenAction::Read => ("read", "null".to_owned()),
+            HistgenAction::Write(value) => ("write", value.to_string()),
+            HistgenAction::Cas(expected, new) => ("cas", format!("[{expected},{new}]")),
         };
-        let saw = match operation.does {
-            Does::Write(_) => "null".to_owned(),
+        let result = match operation.action {
+            HistgenAction::Write(_) => "null".to_owned(),
             _ if operation.is_unknown() => "null".to_owned(),
-            Does::Read if operation.saw == NULL => "null".to_owned(),
-            Does::Read => operation.saw.to_string(),
-            Does::Cas(..) => operation.found.to_string(),
+            HistgenAction::Read if operation.observed == NULL => "null".to_owned(),
+            HistgenAction::Read => operation.observed.to_string(),
+            HistgenAction::Cas(..) => operation.cas_succeeded.to_string(),
         };
         let returned = if operation.is_unknown() {
             "null".to_owned()
@@ -365,7 +371,7 @@ pub(crate) fn write(operations: &[Operation], out: &mut impl Write) -> io::Resul
         };
         writeln!(
             out,
-            r#"{{"proc":{process},"f":"{f}","key":"{key}","arg":{asked},"res":{saw},"inv":{invoked_ns},"ret":{returned}}}"#
+            r#"{{"proc":{process},"f":"{f}","key":"{key}","arg":{argument},"res":{result},"inv":{invoked_ns},"ret":{returned}}}"#
         )?;
     }
     Ok(())

@@ -5,14 +5,14 @@
 mod certain;
 mod damaged;
 mod damaged_clients;
-mod hostile;
-mod judged;
+mod fuzz;
+mod injected_objects;
+mod injected_registers;
 mod lines;
 mod million;
 mod oracle;
-mod planted_objects;
-mod planted_registers;
 mod random;
 #[path = "../common/simulate.rs"]
 mod simulate;
 mod transaction_files;
+mod verified;

@@ -12,55 +12,60 @@ use squall_checker::history::History;
 use squall_checker::linearizability::general::ModelChoice;
 use squall_checker::verdict::Verdict;
 
-use super::judged::{Judged, as_registers, by_model};
-use super::lines::file;
+use super::lines::to_json_lines;
 use super::oracle::is_linearizable;
-use super::random::{Object, history};
+use super::random::{OracleObjectKind, random_history};
+use super::verified::{VerifiedVerdict, check_as_registers, check_with_model};
 
 /// Total number of histories, over all models, in the quick suite.
 const SAMPLE: u64 = 10_000;
 
 /// Returns the total number of histories, over all models, in a sweep.
 fn histories() -> u64 {
-    let usual = if env::var_os("SQUALL_LONG").is_some() { 1_000_000 } else { 100_000 };
-    number_of("SQUALL_HISTORIES", usual)
+    let default = if env::var_os("SQUALL_LONG").is_some() { 1_000_000 } else { 100_000 };
+    env_number("SQUALL_HISTORIES", default)
 }
 
-fn number_of(variable: &str, otherwise: u64) -> u64 {
+fn env_number(variable: &str, default: u64) -> u64 {
     match env::var(variable) {
         Ok(text) => text
             .parse()
             .unwrap_or_else(|error| panic!("{variable}: {error}: `{text}`; give a whole number")),
-        Err(_) => otherwise,
+        Err(_) => default,
     }
 }
 
 /// A function that checks a history and verifies the proof of its verdict.
-type Judge = fn(&History) -> Result<Judged, String>;
+type VerifyingChecker = fn(&History) -> Result<VerifiedVerdict, String>;
 
 /// Compares `checkers` with brute force on `count` histories. Each (algorithm, verdict) pair in
 /// `expected` must occur at least once per thousand histories.
 #[track_caller]
-fn compare(object: Object, count: u64, judges: &[Judge], expected: &[(&'static str, Verdict)]) {
-    let mut chance = ChaCha8Rng::seed_from_u64(number_of("SQUALL_SEED", 1));
+fn compare_with_brute_force(
+    object: OracleObjectKind,
+    count: u64,
+    checkers: &[VerifyingChecker],
+    expected: &[(&'static str, Verdict)],
+) {
+    let mut rng = ChaCha8Rng::seed_from_u64(env_number("SQUALL_SEED", 1));
     // Use one RNG stream per model, so that changing one generator does not affect the others.
-    chance.set_stream(object as u64);
+    rng.set_stream(object as u64);
     let mut answers: BTreeMap<(&'static str, Verdict), u64> = BTreeMap::new();
     for number in 0..count {
-        let operations = history(&mut chance, object);
-        let file = file(&operations);
+        let operations = random_history(&mut rng, object);
+        let file = to_json_lines(&operations);
         let expected = if is_linearizable(&operations) { Verdict::Valid } else { Verdict::Invalid };
         let history =
             History::read(file.as_bytes()).unwrap_or_else(|error| panic!("{error}\n{file}"));
-        for judge in judges {
-            let judged = judge(&history).unwrap_or_else(|unproved| {
-                panic!("history {number} of {object:?}, {unproved}:\n{file}")
+        for checker in checkers {
+            let result = checker(&history).unwrap_or_else(|failure| {
+                panic!("history {number} of {object:?}, {failure}:\n{file}")
             });
             assert_eq!(
-                judged.verdict, expected,
-                "history {number} of {object:?}, {judged:?}:\n{file}"
+                result.verdict, expected,
+                "history {number} of {object:?}, {result:?}:\n{file}"
             );
-            for answer in judged.algorithms {
+            for answer in result.algorithms {
                 *answers.entry(answer).or_default() += 1;
             }
         }
@@ -71,85 +76,88 @@ fn compare(object: Object, count: u64, judges: &[Judge], expected: &[(&'static s
     }
 }
 
-const fn both(algorithm: &'static str) -> [(&'static str, Verdict); 2] {
+const fn both_verdicts(algorithm: &'static str) -> [(&'static str, Verdict); 2] {
     [(algorithm, Verdict::Valid), (algorithm, Verdict::Invalid)]
 }
 
 fn registers_agree_with_all_orders(histories: u64) {
-    let expected = [both("zones"), both("frontier"), both("search")].concat();
-    compare(
-        Object::Register,
+    let expected =
+        [both_verdicts("zones"), both_verdicts("frontier"), both_verdicts("search")].concat();
+    compare_with_brute_force(
+        OracleObjectKind::Register,
         histories * 200 / 1_000,
-        &[as_registers, |history| by_model(history, ModelChoice::Register)],
+        &[check_as_registers, |history| check_with_model(history, ModelChoice::Register)],
         &expected,
     );
 }
 
 fn bare_compare_and_sets_agree_with_all_orders(histories: u64) {
-    let expected = [both("zones"), both("frontier"), both("search")].concat();
-    compare(
-        Object::BareCas,
+    let expected =
+        [both_verdicts("zones"), both_verdicts("frontier"), both_verdicts("search")].concat();
+    compare_with_brute_force(
+        OracleObjectKind::BareCas,
         histories * 180 / 1_000,
-        &[as_registers, |history| by_model(history, ModelChoice::CasRegister)],
+        &[check_as_registers, |history| check_with_model(history, ModelChoice::CasRegister)],
         &expected,
     );
 }
 
 fn compare_and_sets_that_say_what_they_saw_agree_with_all_orders(histories: u64) {
-    let expected = [both("zones"), both("frontier"), both("search")].concat();
-    compare(
-        Object::ReportingCas,
+    let expected =
+        [both_verdicts("zones"), both_verdicts("frontier"), both_verdicts("search")].concat();
+    compare_with_brute_force(
+        OracleObjectKind::ReportingCas,
         histories * 120 / 1_000,
-        &[as_registers, |history| by_model(history, ModelChoice::CasRegister)],
+        &[check_as_registers, |history| check_with_model(history, ModelChoice::CasRegister)],
         &expected,
     );
 }
 
 fn transactions_over_keys_agree_with_all_orders(histories: u64) {
-    compare(
-        Object::Kv,
+    compare_with_brute_force(
+        OracleObjectKind::Kv,
         histories * 120 / 1_000,
-        &[|history| by_model(history, ModelChoice::Kv)],
-        &both("search"),
+        &[|history| check_with_model(history, ModelChoice::Kv)],
+        &both_verdicts("search"),
     );
 }
 
 fn counters_agree_with_all_orders(histories: u64) {
-    let expected = [&both("search")[..], &[("bounds", Verdict::Invalid)]].concat();
-    compare(
-        Object::Counter,
+    let expected = [&both_verdicts("search")[..], &[("bounds", Verdict::Invalid)]].concat();
+    compare_with_brute_force(
+        OracleObjectKind::Counter,
         histories * 90 / 1_000,
-        &[|history| by_model(history, ModelChoice::Counter)],
+        &[|history| check_with_model(history, ModelChoice::Counter)],
         &expected,
     );
 }
 
 fn sets_agree_with_all_orders(histories: u64) {
-    let expected = [both("search"), both("chain")].concat();
-    compare(
-        Object::Set,
+    let expected = [both_verdicts("search"), both_verdicts("chain")].concat();
+    compare_with_brute_force(
+        OracleObjectKind::Set,
         histories * 100 / 1_000,
-        &[|history| by_model(history, ModelChoice::Set)],
+        &[|history| check_with_model(history, ModelChoice::Set)],
         &expected,
     );
 }
 
 fn queues_agree_with_all_orders(histories: u64) {
-    let expected = [both("search"), both("aspects")].concat();
-    compare(
-        Object::Queue,
+    let expected = [both_verdicts("search"), both_verdicts("aspects")].concat();
+    compare_with_brute_force(
+        OracleObjectKind::Queue,
         histories * 110 / 1_000,
-        &[|history| by_model(history, ModelChoice::Queue)],
+        &[|history| check_with_model(history, ModelChoice::Queue)],
         &expected,
     );
 }
 
 fn locks_agree_with_all_orders(histories: u64) {
-    compare(
-        Object::Mutex,
+    compare_with_brute_force(
+        OracleObjectKind::Mutex,
         histories * 80 / 1_000,
-        &[|history| by_model(history, ModelChoice::Mutex)],
-        &both("search"),
+        &[|history| check_with_model(history, ModelChoice::Mutex)],
+        &both_verdicts("search"),
     );
 }
 

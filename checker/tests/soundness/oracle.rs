@@ -12,7 +12,7 @@ pub(crate) const KEYS: usize = 3;
 
 /// An operation's function, arguments and result. The value 0 stands for null or an empty queue.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Act {
+pub(crate) enum SoundnessAction {
     Read(usize, i8),
     Write(usize, i8),
     /// A successful compare-and-set: key, expected value and new value.
@@ -20,7 +20,7 @@ pub(crate) enum Act {
     /// A failed compare-and-set: key, expected value and, if reported, the value found.
     Mismatch(usize, i8, Option<i8>),
     /// Atomic reads and writes of several keys.
-    Transaction(Vec<Part>),
+    Transaction(Vec<OracleTxnStep>),
     Add(i8),
     Sum(i8),
     Insert(i8),
@@ -35,18 +35,18 @@ pub(crate) enum Act {
 
 /// A read or write within a transaction.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Part {
+pub(crate) enum OracleTxnStep {
     Read(usize, i8),
     Write(usize, i8),
 }
 
 /// Outcome of an operation as seen by its client.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Ending {
+pub(crate) enum OracleOutcome {
     /// The operation took effect and returned a result.
-    Happened,
+    Completed,
     /// The operation did not take effect and never will.
-    Refused,
+    Failed,
     /// The operation may take effect at any time after its invocation, or never. Its result is
     /// unknown.
     Unknown,
@@ -54,76 +54,82 @@ pub(crate) enum Ending {
 
 /// An operation with its outcome and closed time interval.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Done {
-    pub(crate) act: Act,
+pub(crate) struct OracleOperation {
+    pub(crate) action: SoundnessAction,
     pub(crate) invoked_ns: u64,
     pub(crate) returned_ns: u64,
-    pub(crate) ending: Ending,
+    pub(crate) outcome: OracleOutcome,
 }
 
 /// Encoded object state. Registers are indexed by key and set members by value. Element 0 holds a
 /// counter's sum, a lock's held flag, or a queue's length, followed by its values.
-pub(crate) type State = [i8; 16];
+pub(crate) type OracleState = [i8; 16];
 
 /// State before the first operation.
-pub(crate) const INITIAL: State = [0; 16];
+pub(crate) const INITIAL: OracleState = [0; 16];
 
 /// Returns the state after `action`, or `None` if it is illegal in `state`. With `ignore_result`,
 /// the values that it read are not checked.
-pub(crate) fn after(state: &State, act: &Act, blind: bool) -> Option<State> {
+pub(crate) fn apply_action(
+    state: &OracleState,
+    action: &SoundnessAction,
+    ignore_result: bool,
+) -> Option<OracleState> {
     let mut next = *state;
-    let allowed = match act {
-        Act::Read(key, saw) => blind || state[*key] == *saw,
-        Act::Write(key, value) => {
+    let allowed = match action {
+        SoundnessAction::Read(key, observed) => ignore_result || state[*key] == *observed,
+        SoundnessAction::Write(key, value) => {
             next[*key] = *value;
             true
         }
-        Act::Cas(key, expected, new) => {
+        SoundnessAction::Cas(key, expected, new) => {
             next[*key] = *new;
             state[*key] == *expected
         }
-        Act::Mismatch(key, expected, None) => state[*key] != *expected,
-        Act::Mismatch(key, _, Some(saw)) => state[*key] == *saw,
-        Act::Transaction(parts) => parts.iter().all(|part| match *part {
-            Part::Read(key, saw) => blind || next[key] == saw,
-            Part::Write(key, value) => {
+        SoundnessAction::Mismatch(key, expected, None) => state[*key] != *expected,
+        SoundnessAction::Mismatch(key, _, Some(observed)) => state[*key] == *observed,
+        SoundnessAction::Transaction(parts) => parts.iter().all(|part| match *part {
+            OracleTxnStep::Read(key, observed) => ignore_result || next[key] == observed,
+            OracleTxnStep::Write(key, value) => {
                 next[key] = value;
                 true
             }
         }),
-        Act::Add(amount) => {
+        SoundnessAction::Add(amount) => {
             next[0] += amount;
             true
         }
-        Act::Sum(saw) => blind || state[0] == *saw,
-        Act::Insert(value) => {
-            next[place(*value)] = 1;
+        SoundnessAction::Sum(observed) => ignore_result || state[0] == *observed,
+        SoundnessAction::Insert(value) => {
+            next[to_index(*value)] = 1;
             true
         }
-        Act::Remove(value) => {
-            next[place(*value)] = 0;
+        SoundnessAction::Remove(value) => {
+            next[to_index(*value)] = 0;
             true
         }
-        Act::Contains(value, there) => blind || (state[place(*value)] == 1) == *there,
-        Act::Elements(saw) => blind || *saw == elements(state),
-        Act::Enqueue(value) => {
+        SoundnessAction::Contains(value, is_member) => {
+            ignore_result || (state[to_index(*value)] == 1) == *is_member
+        }
+        SoundnessAction::Elements(observed) => ignore_result || *observed == set_members(state),
+        SoundnessAction::Enqueue(value) => {
             next[0] += 1;
-            next[place(next[0])] = *value;
+            next[to_index(next[0])] = *value;
             true
         }
-        Act::Dequeue(saw) => {
+        SoundnessAction::Dequeue(observed) => {
             if state[0] > 0 {
                 next[0] -= 1;
                 next[1..].rotate_left(1);
                 next[15] = 0;
             }
-            blind || front(state) == *saw
+            ignore_result || queue_front(state) == *observed
         }
-        Act::Acquire => {
+        SoundnessAction::Acquire => {
             next[0] = 1;
             state[0] == 0
         }
-        Act::Release => {
+        SoundnessAction::Release => {
             next[0] = 0;
             state[0] == 1
         }
@@ -131,72 +137,80 @@ pub(crate) fn after(state: &State, act: &Act, blind: bool) -> Option<State> {
     allowed.then_some(next)
 }
 
-fn place(value: i8) -> usize {
+fn to_index(value: i8) -> usize {
     usize::try_from(value).expect("members and lengths are not negative")
 }
 
 /// Returns the members of a set in ascending order.
-pub(crate) fn elements(state: &State) -> Vec<i8> {
-    (0..16).filter(|&value| state[place(value)] == 1).collect()
+pub(crate) fn set_members(state: &OracleState) -> Vec<i8> {
+    (0..16).filter(|&value| state[to_index(value)] == 1).collect()
 }
 
 /// Returns the oldest value in a queue, or 0 if it is empty.
-pub(crate) fn front(state: &State) -> i8 {
+pub(crate) fn queue_front(state: &OracleState) -> i8 {
     if state[0] > 0 { state[1] } else { 0 }
 }
 
 /// Returns whether the operations have a linearization, by trying all orders.
-pub(crate) fn is_linearizable(operations: &[Done]) -> bool {
-    let operations: Vec<&Done> =
-        operations.iter().filter(|operation| operation.ending != Ending::Refused).collect();
+pub(crate) fn is_linearizable(operations: &[OracleOperation]) -> bool {
+    let operations: Vec<&OracleOperation> =
+        operations.iter().filter(|operation| operation.outcome != OracleOutcome::Failed).collect();
     assert!(operations.len() <= OPERATIONS_MAX, "too many orders to try");
-    let precedes = |first: &Done, then: &Done| {
-        first.ending == Ending::Happened && first.returned_ns < then.invoked_ns
+    let precedes = |first: &OracleOperation, then: &OracleOperation| {
+        first.outcome == OracleOutcome::Completed && first.returned_ns < then.invoked_ns
     };
-    let before =
-        operations.iter().map(|then| set_of(&operations, |first| precedes(first, then))).collect();
-    let left = set_of(&operations, |_| true);
-    let must = set_of(&operations, |operation| operation.ending == Ending::Happened);
-    let mut search = Search { operations, before, must, failed: FxHashSet::default() };
-    search.has_order(left, &INITIAL)
+    let before = operations
+        .iter()
+        .map(|then| index_mask(&operations, |first| precedes(first, then)))
+        .collect();
+    let remaining = index_mask(&operations, |_| true);
+    let required =
+        index_mask(&operations, |operation| operation.outcome == OracleOutcome::Completed);
+    let mut search =
+        OracleSearch { operations, predecessors: before, required, failed: FxHashSet::default() };
+    search.has_linearization(remaining, &INITIAL)
 }
 
 /// Returns the indices of the operations that satisfy `predicate`, as a bit set.
-fn set_of(operations: &[&Done], wanted: impl Fn(&Done) -> bool) -> u16 {
+fn index_mask(
+    operations: &[&OracleOperation],
+    predicate: impl Fn(&OracleOperation) -> bool,
+) -> u16 {
     (0..operations.len())
-        .filter(|&place| wanted(operations[place]))
-        .fold(0, |bits, place| bits | 1 << place)
+        .filter(|&index| predicate(operations[index]))
+        .fold(0, |bits, index| bits | 1 << index)
 }
 
-struct Search<'a> {
-    operations: Vec<&'a Done>,
+struct OracleSearch<'a> {
+    operations: Vec<&'a OracleOperation>,
     /// Bit set of the real-time predecessors of each operation.
-    before: Vec<u16>,
+    predecessors: Vec<u16>,
     /// Bit set of the operations that every linearization must include.
-    must: u16,
+    required: u16,
     /// Memoised dead ends: the remaining operations and the state.
-    failed: FxHashSet<(u16, State)>,
+    failed: FxHashSet<(u16, OracleState)>,
 }
 
-impl Search<'_> {
-    fn has_order(&mut self, left: u16, state: &State) -> bool {
-        if left & self.must == 0 {
+impl OracleSearch<'_> {
+    fn has_linearization(&mut self, remaining: u16, state: &OracleState) -> bool {
+        if remaining & self.required == 0 {
             return true;
         }
-        if self.failed.contains(&(left, *state)) {
+        if self.failed.contains(&(remaining, *state)) {
             return false;
         }
-        for place in 0..self.operations.len() {
-            if left >> place & 1 == 0 || self.before[place] & left != 0 {
+        for index in 0..self.operations.len() {
+            if remaining >> index & 1 == 0 || self.predecessors[index] & remaining != 0 {
                 continue;
             }
-            let operation = self.operations[place];
-            let next = after(state, &operation.act, operation.ending == Ending::Unknown);
-            if next.is_some_and(|next| self.has_order(left & !(1 << place), &next)) {
+            let operation = self.operations[index];
+            let next =
+                apply_action(state, &operation.action, operation.outcome == OracleOutcome::Unknown);
+            if next.is_some_and(|next| self.has_linearization(remaining & !(1 << index), &next)) {
                 return true;
             }
         }
-        self.failed.insert((left, *state));
+        self.failed.insert((remaining, *state));
         false
     }
 }

@@ -5,12 +5,13 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 
 use super::oracle::{
-    Act, Done, Ending, INITIAL, KEYS, OPERATIONS_MAX, Part, State, after, elements, front,
+    INITIAL, KEYS, OPERATIONS_MAX, OracleOperation, OracleOutcome, OracleState, OracleTxnStep,
+    SoundnessAction, apply_action, queue_front, set_members,
 };
 
 /// Type of object that a generated history operates on.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Object {
+pub(crate) enum OracleObjectKind {
     Register,
     /// A register whose failed compare-and-sets do not report the value found.
     BareCas,
@@ -26,11 +27,11 @@ pub(crate) enum Object {
 
 /// Parameters of one random history.
 #[derive(Debug, Clone, Copy)]
-struct Shape {
-    object: Object,
+struct RandomHistoryShape {
+    object: OracleObjectKind,
     /// Restricts registers and queues to unique values, counters to additions of 1, and sets to
     /// insertions and full reads.
-    plain: bool,
+    is_simple: bool,
     keys: usize,
     operations: usize,
     /// Latest invocation time.
@@ -41,52 +42,57 @@ struct Shape {
 
 /// Generates two to ten operations. A third of the histories are linearizable by construction, a
 /// third are perturbed, and a third are arbitrary.
-pub(crate) fn history(chance: &mut ChaCha8Rng, object: Object) -> Vec<Done> {
-    let shape = Shape {
+pub(crate) fn random_history(
+    rng: &mut ChaCha8Rng,
+    object: OracleObjectKind,
+) -> Vec<OracleOperation> {
+    let shape = RandomHistoryShape {
         object,
-        plain: chance.random_ratio(1, 2),
+        is_simple: rng.random_ratio(1, 2),
         keys: match object {
-            Object::Kv => KEYS,
-            Object::Register | Object::BareCas | Object::ReportingCas
-                if chance.random_ratio(1, 8) =>
+            OracleObjectKind::Kv => KEYS,
+            OracleObjectKind::Register
+            | OracleObjectKind::BareCas
+            | OracleObjectKind::ReportingCas
+                if rng.random_ratio(1, 8) =>
             {
                 2
             }
             _ => 1,
         },
-        operations: chance.random_range(2..=OPERATIONS_MAX),
-        span_ns: chance.random_range(0..30),
-        duration_ns: chance.random_range(0..14),
+        operations: rng.random_range(2..=OPERATIONS_MAX),
+        span_ns: rng.random_range(0..30),
+        duration_ns: rng.random_range(0..14),
     };
-    let mut operations = intervals(chance, shape);
-    if chance.random_ratio(1, 3) {
+    let mut operations = random_intervals(rng, shape);
+    if rng.random_ratio(1, 3) {
         for (fresh, operation) in (1..).zip(&mut operations) {
-            let state = any_state(chance, shape);
-            operation.act = act(chance, shape, &state, fresh);
+            let state = any_state(rng, shape);
+            operation.action = random_action(rng, shape, &state, fresh);
         }
-        return settled(operations);
+        return resolve_mismatch_outcomes(operations);
     }
-    take_effect(chance, shape, &mut operations);
-    if chance.random_ratio(1, 2) {
-        for _ in 0..chance.random_range(1..=2) {
-            disturb(chance, shape, &mut operations);
+    assign_legal_actions(rng, shape, &mut operations);
+    if rng.random_ratio(1, 2) {
+        for _ in 0..rng.random_range(1..=2) {
+            perturb_one_operation(rng, shape, &mut operations);
         }
     }
-    settled(operations)
+    resolve_mismatch_outcomes(operations)
 }
 
-fn intervals(chance: &mut ChaCha8Rng, shape: Shape) -> Vec<Done> {
+fn random_intervals(rng: &mut ChaCha8Rng, shape: RandomHistoryShape) -> Vec<OracleOperation> {
     let one = |_| {
-        let invoked_ns = chance.random_range(0..=shape.span_ns);
-        Done {
-            act: Act::Acquire,
+        let invoked_ns = rng.random_range(0..=shape.span_ns);
+        OracleOperation {
+            action: SoundnessAction::Acquire,
             invoked_ns,
-            returned_ns: invoked_ns + chance.random_range(0..=shape.duration_ns),
-            ending: *[Ending::Happened; 8]
+            returned_ns: invoked_ns + rng.random_range(0..=shape.duration_ns),
+            outcome: *[OracleOutcome::Completed; 8]
                 .iter()
-                .chain(&[Ending::Unknown, Ending::Refused])
+                .chain(&[OracleOutcome::Unknown, OracleOutcome::Failed])
                 .collect::<Vec<_>>()
-                .choose(chance)
+                .choose(rng)
                 .copied()
                 .expect("there are endings"),
         }
@@ -95,157 +101,191 @@ fn intervals(chance: &mut ChaCha8Rng, shape: Shape) -> Vec<Done> {
 }
 
 /// Picks a linearization point for each operation and assigns it an action that is legal there.
-fn take_effect(chance: &mut ChaCha8Rng, shape: Shape, operations: &mut [Done]) {
+fn assign_legal_actions(
+    rng: &mut ChaCha8Rng,
+    shape: RandomHistoryShape,
+    operations: &mut [OracleOperation],
+) {
     let mut moments: Vec<(u64, usize)> = Vec::new();
-    for (place, operation) in operations.iter().enumerate() {
-        let until_ns = match operation.ending {
-            Ending::Unknown => operation.invoked_ns + shape.span_ns + 1,
+    for (index, operation) in operations.iter().enumerate() {
+        let until_ns = match operation.outcome {
+            OracleOutcome::Unknown => operation.invoked_ns + shape.span_ns + 1,
             _ => operation.returned_ns,
         };
-        moments.push((chance.random_range(operation.invoked_ns..=until_ns), place));
+        moments.push((rng.random_range(operation.invoked_ns..=until_ns), index));
     }
     moments.sort_unstable();
     let mut state = INITIAL;
-    for (fresh, (_, place)) in (1..).zip(moments) {
-        let operation = &mut operations[place];
-        operation.act = act(chance, shape, &state, fresh);
-        let happens = match operation.ending {
-            Ending::Happened => true,
-            Ending::Refused => false,
-            Ending::Unknown => chance.random_ratio(1, 2),
+    for (fresh, (_, index)) in (1..).zip(moments) {
+        let operation = &mut operations[index];
+        operation.action = random_action(rng, shape, &state, fresh);
+        let happens = match operation.outcome {
+            OracleOutcome::Completed => true,
+            OracleOutcome::Failed => false,
+            OracleOutcome::Unknown => rng.random_ratio(1, 2),
         };
         if happens {
-            state = after(&state, &operation.act, true).unwrap_or(state);
+            state = apply_action(&state, &operation.action, true).unwrap_or(state);
         }
     }
 }
 
 /// Returns a random action that is legal in `state`. `fresh` is a value unique to this operation.
-fn act(chance: &mut ChaCha8Rng, shape: Shape, state: &State, fresh: i8) -> Act {
-    let key = chance.random_range(0..shape.keys);
-    let half = chance.random_ratio(1, 2);
-    let few = chance.random_range(1..=3);
+fn random_action(
+    rng: &mut ChaCha8Rng,
+    shape: RandomHistoryShape,
+    state: &OracleState,
+    fresh: i8,
+) -> SoundnessAction {
+    let key = rng.random_range(0..shape.keys);
+    let half = rng.random_ratio(1, 2);
+    let few = rng.random_range(1..=3);
     match shape.object {
-        Object::Register if half => Act::Read(key, state[key]),
-        Object::Register => Act::Write(key, written(chance, shape, fresh)),
-        Object::Kv if chance.random_ratio(1, 3) => transaction(chance, shape, state, fresh),
-        Object::BareCas | Object::ReportingCas | Object::Kv => {
-            cas_register_act(chance, shape, state, fresh, key)
+        OracleObjectKind::Register if half => SoundnessAction::Read(key, state[key]),
+        OracleObjectKind::Register => {
+            SoundnessAction::Write(key, value_to_write(rng, shape, fresh))
         }
-        Object::Counter if half => Act::Sum(state[0]),
-        Object::Counter if shape.plain => Act::Add(1),
-        Object::Counter => Act::Add(*[1, 2, 5, -1].choose(chance).expect("there are amounts")),
-        Object::Set if shape.plain && half => Act::Elements(elements(state)),
-        Object::Set if shape.plain => Act::Insert(if half { few } else { fresh }),
-        Object::Set => match chance.random_range(0..9) {
-            0 => Act::Elements(elements(state)),
-            1..=3 => Act::Insert(few),
-            4 | 5 => Act::Remove(few),
-            _ => Act::Contains(few, state[few as usize] == 1),
+        OracleObjectKind::Kv if rng.random_ratio(1, 3) => {
+            random_transaction(rng, shape, state, fresh)
+        }
+        OracleObjectKind::BareCas | OracleObjectKind::ReportingCas | OracleObjectKind::Kv => {
+            random_cas_register_action(rng, shape, state, fresh, key)
+        }
+        OracleObjectKind::Counter if half => SoundnessAction::Sum(state[0]),
+        OracleObjectKind::Counter if shape.is_simple => SoundnessAction::Add(1),
+        OracleObjectKind::Counter => {
+            SoundnessAction::Add(*[1, 2, 5, -1].choose(rng).expect("there are amounts"))
+        }
+        OracleObjectKind::Set if shape.is_simple && half => {
+            SoundnessAction::Elements(set_members(state))
+        }
+        OracleObjectKind::Set if shape.is_simple => {
+            SoundnessAction::Insert(if half { few } else { fresh })
+        }
+        OracleObjectKind::Set => match rng.random_range(0..9) {
+            0 => SoundnessAction::Elements(set_members(state)),
+            1..=3 => SoundnessAction::Insert(few),
+            4 | 5 => SoundnessAction::Remove(few),
+            _ => SoundnessAction::Contains(few, state[few as usize] == 1),
         },
-        Object::Queue if half => Act::Enqueue(if shape.plain { fresh } else { few }),
-        Object::Queue => Act::Dequeue(front(state)),
-        Object::Mutex if state[0] == 0 => Act::Acquire,
-        Object::Mutex => Act::Release,
+        OracleObjectKind::Queue if half => {
+            SoundnessAction::Enqueue(if shape.is_simple { fresh } else { few })
+        }
+        OracleObjectKind::Queue => SoundnessAction::Dequeue(queue_front(state)),
+        OracleObjectKind::Mutex if state[0] == 0 => SoundnessAction::Acquire,
+        OracleObjectKind::Mutex => SoundnessAction::Release,
     }
 }
 
-fn cas_register_act(
-    chance: &mut ChaCha8Rng,
-    shape: Shape,
-    state: &State,
+fn random_cas_register_action(
+    rng: &mut ChaCha8Rng,
+    shape: RandomHistoryShape,
+    state: &OracleState,
     fresh: i8,
     key: usize,
-) -> Act {
+) -> SoundnessAction {
     let held = state[key];
-    let new = written(chance, shape, fresh);
-    match chance.random_range(0..5) {
-        0 | 1 => Act::Read(key, held),
-        2 => Act::Write(key, new),
-        3 => Act::Cas(key, held, new),
+    let new = value_to_write(rng, shape, fresh);
+    match rng.random_range(0..5) {
+        0 | 1 => SoundnessAction::Read(key, held),
+        2 => SoundnessAction::Write(key, new),
+        3 => SoundnessAction::Cas(key, held, new),
         _ => {
-            let expected = any_value(chance, shape);
-            let says = shape.object == Object::ReportingCas
-                || (shape.object == Object::Kv && chance.random_ratio(1, 2));
+            let expected = any_value(rng, shape);
+            let reports_observed = shape.object == OracleObjectKind::ReportingCas
+                || (shape.object == OracleObjectKind::Kv && rng.random_ratio(1, 2));
             if expected == held {
-                Act::Cas(key, held, new)
+                SoundnessAction::Cas(key, held, new)
             } else {
-                Act::Mismatch(key, expected, says.then_some(held))
+                SoundnessAction::Mismatch(key, expected, reports_observed.then_some(held))
             }
         }
     }
 }
 
-fn transaction(chance: &mut ChaCha8Rng, shape: Shape, state: &State, fresh: i8) -> Act {
+fn random_transaction(
+    rng: &mut ChaCha8Rng,
+    shape: RandomHistoryShape,
+    state: &OracleState,
+    fresh: i8,
+) -> SoundnessAction {
     let mut held = *state;
     let part = |_| {
-        let key = chance.random_range(0..shape.keys);
-        if chance.random_ratio(1, 2) {
-            Part::Read(key, held[key])
+        let key = rng.random_range(0..shape.keys);
+        if rng.random_ratio(1, 2) {
+            OracleTxnStep::Read(key, held[key])
         } else {
-            held[key] = written(chance, shape, fresh);
-            Part::Write(key, held[key])
+            held[key] = value_to_write(rng, shape, fresh);
+            OracleTxnStep::Write(key, held[key])
         }
     };
-    Act::Transaction((0..1 + fresh % 3).map(part).collect())
+    SoundnessAction::Transaction((0..1 + fresh % 3).map(part).collect())
 }
 
 /// Returns `fresh` in a simple history, and otherwise one of a few values, including null.
-fn written(chance: &mut ChaCha8Rng, shape: Shape, fresh: i8) -> i8 {
-    if shape.plain { fresh } else { chance.random_range(0..=3) }
+fn value_to_write(rng: &mut ChaCha8Rng, shape: RandomHistoryShape, fresh: i8) -> i8 {
+    if shape.is_simple { fresh } else { rng.random_range(0..=3) }
 }
 
 /// Returns a value to read or expect, which may be null or never written.
-fn any_value(chance: &mut ChaCha8Rng, shape: Shape) -> i8 {
+fn any_value(rng: &mut ChaCha8Rng, shape: RandomHistoryShape) -> i8 {
     let operations = i8::try_from(shape.operations).expect("there are few operations");
-    chance.random_range(0..=if shape.plain { operations + 1 } else { 4 })
+    rng.random_range(0..=if shape.is_simple { operations + 1 } else { 4 })
 }
 
 /// Returns a random state, so that actions generated from it have arbitrary results.
-fn any_state(chance: &mut ChaCha8Rng, shape: Shape) -> State {
+fn any_state(rng: &mut ChaCha8Rng, shape: RandomHistoryShape) -> OracleState {
     let mut state = INITIAL;
     match shape.object {
-        Object::Counter => state[0] = chance.random_range(-1..=6),
-        Object::Set => state[1..6].fill_with(|| i8::from(chance.random_ratio(1, 2))),
-        Object::Queue => {
-            (state[0], state[1]) = (chance.random_range(0..=1), any_value(chance, shape).max(1))
+        OracleObjectKind::Counter => state[0] = rng.random_range(-1..=6),
+        OracleObjectKind::Set => state[1..6].fill_with(|| i8::from(rng.random_ratio(1, 2))),
+        OracleObjectKind::Queue => {
+            (state[0], state[1]) = (rng.random_range(0..=1), any_value(rng, shape).max(1))
         }
-        Object::Mutex => state[0] = chance.random_range(0..=1),
-        _ => state[..KEYS].fill_with(|| any_value(chance, shape)),
+        OracleObjectKind::Mutex => state[0] = rng.random_range(0..=1),
+        _ => state[..KEYS].fill_with(|| any_value(rng, shape)),
     }
     state
 }
 
 /// Changes the interval, outcome or action of one random operation.
-fn disturb(chance: &mut ChaCha8Rng, shape: Shape, operations: &mut [Done]) {
+fn perturb_one_operation(
+    rng: &mut ChaCha8Rng,
+    shape: RandomHistoryShape,
+    operations: &mut [OracleOperation],
+) {
     let (one, other) =
-        (chance.random_range(0..operations.len()), chance.random_range(0..operations.len()));
+        (rng.random_range(0..operations.len()), rng.random_range(0..operations.len()));
     let interval = (operations[other].invoked_ns, operations[other].returned_ns);
     let operation = &mut operations[one];
-    match (chance.random_range(0..5), &operation.act) {
+    match (rng.random_range(0..5), &operation.action) {
         (0, _) => (operation.invoked_ns, operation.returned_ns) = interval,
         (1, _) => {
-            operation.ending =
-                *[Ending::Happened, Ending::Unknown, Ending::Refused].choose(chance).expect("three")
+            operation.outcome =
+                *[OracleOutcome::Completed, OracleOutcome::Unknown, OracleOutcome::Failed]
+                    .choose(rng)
+                    .expect("three")
         }
         // Duplicate a member, which no set read can return.
-        (2, Act::Elements(saw)) if !saw.is_empty() => {
-            operation.act = Act::Elements([&saw[..], &saw[..1]].concat())
+        (2, SoundnessAction::Elements(saw)) if !saw.is_empty() => {
+            operation.action = SoundnessAction::Elements([&saw[..], &saw[..1]].concat())
         }
         _ => {
-            let state = any_state(chance, shape);
+            let state = any_state(rng, shape);
             // Write an unused value, so that a simple history keeps its unique values.
             let fresh = i8::try_from(OPERATIONS_MAX + 1 + one).expect("there are few operations");
-            operation.act = act(chance, shape, &state, fresh.min(15));
+            operation.action = random_action(rng, shape, &state, fresh.min(15));
         }
     }
 }
 
 /// Marks indeterminate mismatches as completed, since an observed mismatch is a known outcome.
-fn settled(mut operations: Vec<Done>) -> Vec<Done> {
+fn resolve_mismatch_outcomes(mut operations: Vec<OracleOperation>) -> Vec<OracleOperation> {
     for operation in &mut operations {
-        if matches!(operation.act, Act::Mismatch(..)) && operation.ending == Ending::Unknown {
-            operation.ending = Ending::Happened;
+        if matches!(operation.action, SoundnessAction::Mismatch(..))
+            && operation.outcome == OracleOutcome::Unknown
+        {
+            operation.outcome = OracleOutcome::Completed;
         }
     }
     operations

@@ -6,40 +6,40 @@ mod simulate;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use simulate::{Size, Store, Work, simulate};
-use squall_checker::formats::{self, ReadOptions};
-use squall_checker::judge::{
-    Judgement, Judging, Traces, judge_interpretations_at, judge_transactions,
+use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
+use squall_checker::check::{
+    AvailableTraces, CheckOptions, CheckResult, check_interpretations_at, check_transaction_file,
 };
-use squall_checker::transactions::Level;
+use squall_checker::formats::{self, ReadOptions};
+use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
 /// Formats the user-visible parts of a check result for comparison.
-fn seen(judgement: Judgement, notes: &[String]) -> String {
-    let Judgement { verdict, findings, notes: more, levels, .. } = judgement;
+fn summarize(result: CheckResult, notes: &[String]) -> String {
+    let CheckResult { verdict, findings, notes: more, levels, .. } = result;
     let levels = levels.expect("transactions have levels");
     format!("{verdict:?}\n{findings:#?}\n{notes:?} {more:?}\n{:#?}", levels.violations)
 }
 
 /// Checks a file through its `History`. Returns `None` if it cannot be parsed or has no levels.
-fn by_history(text: &[u8], level: Option<Level>) -> Option<String> {
-    let read = formats::understand(text, &ReadOptions::default(), None).ok()?;
-    let judging = Judging::default();
+fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<String> {
+    let read = formats::read_interpretations(text, &ReadOptions::default(), None).ok()?;
+    let check_options = CheckOptions::default();
     let all = &read.interpretations;
-    let judgement = judge_interpretations_at(all, Traces::Missing, &judging, level);
-    judgement.levels.is_some().then(|| seen(judgement, &read.notes))
+    let result = check_interpretations_at(all, AvailableTraces::Missing, &check_options, level);
+    result.levels.is_some().then(|| summarize(result, &read.notes))
 }
 
 /// Checks a file through the fast path. Returns `None` if it needs the general parsers.
-fn at_once(text: &[u8], level: Option<Level>) -> Option<(Verdict, String)> {
-    let file = formats::transactions(text, false)?;
+fn check_via_fast_path(text: &[u8], level: Option<IsolationLevel>) -> Option<(Verdict, String)> {
+    let file = formats::read_transactions(text, false)?;
     let notes = file.notes.clone();
-    let (judgement, _) = judge_transactions(file, &Judging::default(), level);
-    Some((judgement.verdict, seen(judgement, &notes)))
+    let (result, _) = check_transaction_file(file, &CheckOptions::default(), level);
+    Some((result.verdict, summarize(result, &notes)))
 }
 
 /// Converts JSON lines to EDN as Jepsen writes it.
-fn as_edn(lines: &str) -> String {
+fn to_edn(lines: &str) -> String {
     let mut edn = lines.replace("null", "nil").replace("\"type\":\"", "\"type\":\":");
     for name in ["time", "type", "process", "f", "value"] {
         edn = edn.replace(&format!("\"{name}\":"), &format!(":{name} "));
@@ -70,9 +70,9 @@ fn with_ties(lines: &str, step: u64) -> String {
 }
 
 /// Turns the numbers returned by reads into strings, in about half of the completions.
-fn with_quotes(lines: &str, chance: &mut ChaCha8Rng) -> String {
+fn with_quoted_reads(lines: &str, rng: &mut ChaCha8Rng) -> String {
     let line = |line: &str| {
-        if !line.contains("\"ok\"") || chance.random_bool(0.5) {
+        if !line.contains("\"ok\"") || rng.random_bool(0.5) {
             return format!("{line}\n");
         }
         let mut steps = line.split("[\"r\",");
@@ -93,29 +93,29 @@ fn with_quotes(lines: &str, chance: &mut ChaCha8Rng) -> String {
 }
 
 /// Changes, removes or duplicates a byte, or removes a line, once or twice.
-fn damage(text: &mut Vec<u8>, chance: &mut ChaCha8Rng) {
+fn damage_bytes(text: &mut Vec<u8>, rng: &mut ChaCha8Rng) {
     const BYTES: &[u8] = b"0123456789,,:[]{}\"\" \n\\;-.xnrw";
-    for _ in 0..chance.random_range(1..=2) {
-        let place = chance.random_range(0..text.len());
-        match chance.random_range(0..5) {
-            0 => drop(text.remove(place)),
-            1 => text.insert(place, text[place]),
+    for _ in 0..rng.random_range(1..=2) {
+        let index = rng.random_range(0..text.len());
+        match rng.random_range(0..5) {
+            0 => drop(text.remove(index)),
+            1 => text.insert(index, text[index]),
             2 => {
-                let end = text[place..].iter().position(|byte| *byte == b'\n');
-                let begin = text[..place].iter().rposition(|byte| *byte == b'\n');
-                let end = end.map_or(text.len(), |end| place + end + 1);
+                let end = text[index..].iter().position(|byte| *byte == b'\n');
+                let begin = text[..index].iter().rposition(|byte| *byte == b'\n');
+                let end = end.map_or(text.len(), |end| index + end + 1);
                 drop(text.drain(begin.map_or(0, |begin| begin + 1)..end));
             }
             // Change a digit, which usually keeps the file well formed.
             3 => {
                 let digits: Vec<usize> =
-                    (0..text.len()).filter(|&place| text[place].is_ascii_digit()).collect();
+                    (0..text.len()).filter(|&index| text[index].is_ascii_digit()).collect();
                 if !digits.is_empty() {
-                    let place = digits[chance.random_range(0..digits.len())];
-                    text[place] = b'0' + chance.random_range(0..10);
+                    let index = digits[rng.random_range(0..digits.len())];
+                    text[index] = b'0' + rng.random_range(0..10);
                 }
             }
-            _ => text[place] = BYTES[chance.random_range(0..BYTES.len())],
+            _ => text[index] = BYTES[rng.random_range(0..BYTES.len())],
         }
         if text.is_empty() {
             text.push(b'\n');
@@ -124,65 +124,74 @@ fn damage(text: &mut Vec<u8>, chance: &mut ChaCha8Rng) {
 }
 
 /// Generates a transaction file from `seed`, and returns whether it is damaged.
-fn file(seed: u64) -> (Vec<u8>, bool) {
-    let mut chance = ChaCha8Rng::seed_from_u64(seed);
-    let store = if chance.random_bool(0.5) { Store::Serial } else { Store::Snapshot };
-    let work = [Work::Append, Work::Write, Work::Update][chance.random_range(0..3)];
-    let size =
-        Size { transactions: chance.random_range(2..15), clients: 3, keys: 2, writes_per_key: 6 };
+fn random_file(seed: u64) -> (Vec<u8>, bool) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let store =
+        if rng.random_bool(0.5) { StoreIsolation::Serial } else { StoreIsolation::Snapshot };
+    let work = [WriteStyle::Append, WriteStyle::Write, WriteStyle::Update][rng.random_range(0..3)];
+    let size = SimulationSize {
+        transactions: rng.random_range(2..15),
+        clients: 3,
+        keys: 2,
+        writes_per_key: 6,
+    };
     let mut lines = simulate(store, work, size, seed);
-    if chance.random_bool(0.3) {
-        lines = with_ties(&lines, chance.random_range(500..5_000));
+    if rng.random_bool(0.3) {
+        lines = with_ties(&lines, rng.random_range(500..5_000));
     }
-    if work != Work::Append && chance.random_bool(0.2) {
-        lines = with_quotes(&lines, &mut chance);
+    if work != WriteStyle::Append && rng.random_bool(0.2) {
+        lines = with_quoted_reads(&lines, &mut rng);
     }
-    let mut text = match chance.random_range(0..4) {
-        0 => as_edn(&lines),
+    let mut text = match rng.random_range(0..4) {
+        0 => to_edn(&lines),
         1 => format!("[{}]\n", lines.trim_end().replace('\n', ",\n")),
         _ => lines,
     };
-    if chance.random_bool(0.1) {
+    if rng.random_bool(0.1) {
         text.truncate(text.trim_end().len());
     }
     let mut bytes = text.into_bytes();
-    let is_damaged = chance.random_bool(0.7);
+    let is_damaged = rng.random_bool(0.7);
     if is_damaged {
-        damage(&mut bytes, &mut chance);
+        damage_bytes(&mut bytes, &mut rng);
     }
     (bytes, is_damaged)
 }
 
 /// Returns the first line in which two summaries differ.
-fn apart(here: &str, there: Option<String>) -> String {
-    let Some(there) = there else {
-        return format!("refused by one reader, not by the other: {here}");
+fn first_difference(fast: &str, general: Option<String>) -> String {
+    let Some(general) = general else {
+        return format!("refused by one reader, not by the other: {fast}");
     };
-    let mut lines = here.lines().zip(there.lines());
-    let (here, there) = lines.find(|(here, there)| here != there).unwrap_or_default();
-    format!("{here}\n{there}")
+    let mut lines = fast.lines().zip(general.lines());
+    let (fast, general) = lines.find(|(fast, general)| fast != general).unwrap_or_default();
+    format!("{fast}\n{general}")
 }
 
 #[test]
-fn a_file_is_judged_as_its_history_is() {
+fn the_fast_path_agrees_with_the_general_path() {
     let n = if std::env::var_os("SQUALL_LONG").is_some() { 100_000 } else { 1_500 };
-    let levels = [None, None, Some(Level::STRICT_SERIALIZABLE), "si".parse().ok()];
+    let levels = [None, None, Some(IsolationLevel::STRICT_SERIALIZABLE), "si".parse().ok()];
     let (mut n_valid, mut n_others, mut n_damaged) = (0, 0, 0);
     let mut differ = Vec::new();
     for seed in 0..n {
-        let (text, is_damaged) = file(seed);
+        let (text, is_damaged) = random_file(seed);
         let level = levels[(seed % 4) as usize];
-        let shown = || String::from_utf8_lossy(&text).into_owned();
-        let Some((verdict, here)) = at_once(&text, level) else {
-            assert!(is_damaged, "seed {seed} is left to the readers of histories:\n{}", shown());
+        let file_text = || String::from_utf8_lossy(&text).into_owned();
+        let Some((verdict, fast)) = check_via_fast_path(&text, level) else {
+            assert!(
+                is_damaged,
+                "seed {seed} is left to the readers of histories:\n{}",
+                file_text()
+            );
             continue;
         };
-        let there = by_history(&text, level);
-        if there.as_ref() != Some(&here) {
+        let general = check_via_history(&text, level);
+        if general.as_ref() != Some(&fast) {
             differ.push(format!(
                 "seed {seed}, level {level:?}:\n{}{}",
-                shown(),
-                apart(&here, there)
+                file_text(),
+                first_difference(&fast, general)
             ));
         }
         n_valid += usize::from(verdict == Verdict::Valid);

@@ -10,13 +10,13 @@ use anyhow::{Context, Result};
 
 use super::ChildRun;
 use crate::codec;
-use crate::sim::explore::Outcome;
+use crate::sim::explore::SimRunSummary;
 use crate::supervise::spawn_unblocked;
 
 /// Input file of a batch: the arguments of one run per line.
-const WORDS: &str = "words.jsonl";
+const ARGS_FILE: &str = "words.jsonl";
 /// Output file of a batch: one line per finished run.
-const OUTCOMES: &str = "outcomes.jsonl";
+const OUTCOMES_FILE: &str = "outcomes.jsonl";
 
 impl ChildRun {
     /// Spawns a process that simulates one run per element of `run_args`, in order, and writes the
@@ -24,21 +24,21 @@ impl ChildRun {
     ///
     /// # Errors
     /// If `dir` is not writable or the process cannot be spawned.
-    pub(crate) fn simulate(folder: &Path, words: &[Vec<String>]) -> Result<ChildRun> {
+    pub(crate) fn spawn_simulator(dir: &Path, run_args: &[Vec<String>]) -> Result<ChildRun> {
         // Use files instead of pipes, so that neither process blocks on the other.
-        let asked = folder.join(WORDS);
-        let mut file =
-            File::create(&asked).with_context(|| format!("cannot create {}", asked.display()))?;
-        for words in words {
-            let line = codec::json(words);
+        let args_path = dir.join(ARGS_FILE);
+        let mut file = File::create(&args_path)
+            .with_context(|| format!("cannot create {}", args_path.display()))?;
+        for run_args in run_args {
+            let line = codec::to_json(run_args);
             writeln!(file, "{line}").context("cannot write the list of runs to simulate")?;
         }
         let mut command = Command::new("/proc/self/exe");
         command
             .arg("__simulate")
-            .stdin(File::open(&asked).context("cannot open the list of runs to simulate")?)
+            .stdin(File::open(&args_path).context("cannot open the list of runs to simulate")?)
             .stdout(
-                File::create(folder.join(OUTCOMES))
+                File::create(dir.join(OUTCOMES_FILE))
                     .context("cannot create the file for the simulator's results")?,
             )
             .stderr(Stdio::null())
@@ -48,8 +48,8 @@ impl ChildRun {
 }
 
 /// Returns the outcomes that the simulator process has written to `dir` so far.
-pub(crate) fn outcomes(folder: &Path) -> impl Iterator<Item = Outcome> {
-    let lines = File::open(folder.join(OUTCOMES)).map(|file| BufReader::new(file).lines());
+pub(crate) fn read_batch_outcomes(dir: &Path) -> impl Iterator<Item = SimRunSummary> {
+    let lines = File::open(dir.join(OUTCOMES_FILE)).map(|file| BufReader::new(file).lines());
     let lines = lines.into_iter().flatten().map_while(Result::ok);
     // Stop at a partially written line.
     lines.map_while(|line| codec::from_json(&line).ok())

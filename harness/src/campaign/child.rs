@@ -12,23 +12,23 @@ use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::supervise::{Ended, Signals, spawn_unblocked};
+use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
 
 /// The arguments and environment of a child `squall run`.
 #[derive(Debug, Default)]
-pub(crate) struct Order {
+pub(crate) struct ChildRunSpec {
     /// Arguments after `squall run --supervised --out DIR`.
-    pub(crate) words: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
     /// A plan to pass on stdin; `None` if the child generates it from its arguments.
     pub(crate) plan: Option<String>,
     /// A directory to prepend to `PATH`.
-    pub(crate) programs: Option<std::path::PathBuf>,
+    pub(crate) programs_dir: Option<std::path::PathBuf>,
     /// Another Squall binary to run; `None` for the current executable.
     pub(crate) squall: Option<std::path::PathBuf>,
     /// Extra time allowed for keeping the nodes frozen after a violation.
-    pub(crate) holds: Duration,
+    pub(crate) hold_time: Duration,
     /// File for the child's stderr, with stdout discarded; `None` to inherit both.
-    pub(crate) says: Option<File>,
+    pub(crate) log_file: Option<File>,
 }
 
 /// A running child process of Squall, which exits when this process does.
@@ -39,19 +39,19 @@ impl ChildRun {
     ///
     /// # Errors
     /// If the process cannot be spawned or the plan cannot be written to it.
-    pub(crate) fn start(out: &Path, order: Order) -> Result<ChildRun> {
+    pub(crate) fn spawn(out: &Path, spec: ChildRunSpec) -> Result<ChildRun> {
         let own = || std::path::PathBuf::from("/proc/self/exe");
-        let mut command = Command::new(order.squall.unwrap_or_else(own));
+        let mut command = Command::new(spec.squall.unwrap_or_else(own));
         command
             .args(["run", "--supervised", "--out"])
             .arg(out)
-            .args(order.words)
-            .args(order.plan.is_some().then_some("--plan=-"))
-            .stdin(if order.plan.is_some() { Stdio::piped() } else { Stdio::null() })
+            .args(spec.args)
+            .args(spec.plan.is_some().then_some("--plan=-"))
+            .stdin(if spec.plan.is_some() { Stdio::piped() } else { Stdio::null() })
             // A separate process group, so that ctrl-C reaches only the parent, which forwards it
             // once.
             .process_group(0);
-        if let Some(programs) = order.programs {
+        if let Some(programs) = spec.programs_dir {
             let others = std::env::var_os("PATH").unwrap_or_default();
             let all = std::iter::once(programs).chain(std::env::split_paths(&others));
             command.env(
@@ -60,11 +60,11 @@ impl ChildRun {
                     .context("cannot add the directory of the programs to PATH")?,
             );
         }
-        if let Some(says) = order.says {
-            command.stdout(Stdio::null()).stderr(says);
+        if let Some(log_file) = spec.log_file {
+            command.stdout(Stdio::null()).stderr(log_file);
         }
         let mut child = spawn_unblocked(&mut command).context("cannot start a run")?;
-        if let (Some(plan), Some(mut stdin)) = (order.plan, child.stdin.take()) {
+        if let (Some(plan), Some(mut stdin)) = (spec.plan, child.stdin.take()) {
             stdin
                 .write_all(plan.as_bytes())
                 .context("cannot send the plan to the run's process")?;
@@ -76,14 +76,14 @@ impl ChildRun {
     ///
     /// # Errors
     /// If the process cannot be spawned.
-    pub(crate) fn shrink(words: Vec<OsString>, says: File) -> Result<ChildRun> {
+    pub(crate) fn spawn_shrink(args: Vec<OsString>, log_file: File) -> Result<ChildRun> {
         let mut command = Command::new("/proc/self/exe");
         command
             .args(["shrink", "--supervised", "--jobs=1"])
-            .args(words)
+            .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(says)
+            .stderr(log_file)
             .process_group(0);
         Ok(ChildRun(spawn_unblocked(&mut command).context("cannot start `squall shrink`")?))
     }
@@ -92,18 +92,18 @@ impl ChildRun {
     ///
     /// # Errors
     /// If waiting fails.
-    pub(crate) fn ended(&mut self) -> Result<Option<ExitStatus>> {
+    pub(crate) fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
         self.0.try_wait().context("cannot wait for a run to finish")
     }
 
     /// Sends SIGTERM to the child without waiting for it.
-    pub(crate) fn ask(&self) {
-        ask_to_end(&self.0);
+    pub(crate) fn request_stop(&self) {
+        send_sigterm(&self.0);
     }
 
     /// Sends SIGTERM to the child and waits for it to exit.
-    pub(crate) fn end(&mut self) {
-        ask_to_end(&self.0);
+    pub(crate) fn terminate(&mut self) {
+        send_sigterm(&self.0);
         let _ = self.0.wait();
     }
 
@@ -119,12 +119,12 @@ impl ChildRun {
     ///
     /// # Errors
     /// If waiting fails.
-    pub(crate) fn wait(&mut self, signals: &Signals) -> Result<Ended> {
-        signals.wait_for(&mut self.0, |child| ask_to_end(child))
+    pub(crate) fn wait(&mut self, signals: &SignalReceiver) -> Result<ChildExit> {
+        signals.wait_for(&mut self.0, |child| send_sigterm(child))
     }
 }
 
-fn ask_to_end(child: &Child) {
+fn send_sigterm(child: &Child) {
     // Ignore the error: the child may have just exited.
     let _ = kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM);
 }

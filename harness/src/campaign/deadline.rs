@@ -4,19 +4,19 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::checking;
 use crate::codec;
-use crate::judging;
 use crate::plan::Plan;
-use crate::results::{LATEST, RunFolder};
+use crate::results::{LATEST, RunDirectory};
 
 /// Time allowed beyond the plan's bounds, for slow heals and for the checker on a loaded machine.
 const SLACK: Duration = Duration::from_secs(90);
 
 /// Time limit of a run until it has written its plan.
-pub(super) const PLANNED_MAX: Duration = Duration::from_secs(120);
+pub(super) const PLANNING_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The time limit of a child run, derived from the plan that the run writes.
-pub(super) struct Deadline {
+pub(super) struct ChildRunDeadline {
     /// The directory in which the run creates its run directory.
     out: PathBuf,
     /// The latest run in `out` before this one started.
@@ -27,30 +27,30 @@ pub(super) struct Deadline {
     /// The limit derived from the plan, once it is known.
     planned: Option<Duration>,
     /// Extra time allowed for keeping the nodes frozen after a violation.
-    holds: Duration,
+    hold_time: Duration,
 }
 
-impl Deadline {
+impl ChildRunDeadline {
     /// Starts the deadline. Call it just before spawning the run.
-    pub(super) fn start(out: &Path, unplanned: Duration, holds: Duration) -> Deadline {
+    pub(super) fn start(out: &Path, unplanned: Duration, hold_time: Duration) -> ChildRunDeadline {
         let before = fs::read_link(out.join(LATEST)).ok();
-        Deadline {
+        ChildRunDeadline {
             out: out.to_owned(),
             before,
             began: Instant::now(),
             unplanned,
             planned: None,
-            holds,
+            hold_time,
         }
     }
 
     /// Returns the current time limit, reading the run's plan once it exists.
     pub(super) fn limit(&mut self) -> Duration {
         self.planned = self.planned.or_else(|| {
-            let plan = Plan::from_json(&codec::read_file(self.folder()?.plan()).ok()?).ok()?;
-            Some(Duration::from_millis(plan.timing.longest_ms()).saturating_add(SLACK))
+            let plan = Plan::from_json(&codec::read_file(self.run_dir()?.plan()).ok()?).ok()?;
+            Some(Duration::from_millis(plan.timing.worst_case_ms()).saturating_add(SLACK))
         });
-        self.planned.map_or(self.unplanned, |planned| planned.saturating_add(self.holds))
+        self.planned.map_or(self.unplanned, |planned| planned.saturating_add(self.hold_time))
     }
 
     /// Returns whether the run has exceeded its time limit.
@@ -62,14 +62,15 @@ impl Deadline {
     /// reports and returns true. Otherwise the run gets no verdict, because a prefix cannot prove
     /// validity.
     pub(super) fn save_violation(&self) -> bool {
-        self.folder().is_some_and(|folder| judging::judge_if_invalid(&folder).unwrap_or(false))
+        self.run_dir()
+            .is_some_and(|dir| checking::check_and_store_if_invalid(&dir).unwrap_or(false))
     }
 
     /// Returns the run's directory, or `None` if it does not exist yet.
-    fn folder(&self) -> Option<RunFolder> {
+    fn run_dir(&self) -> Option<RunDirectory> {
         let newest = fs::read_link(self.out.join(LATEST)).ok();
         let own = newest.filter(|newest| Some(newest) != self.before.as_ref())?;
-        Some(RunFolder::at(self.out.join(own)))
+        Some(RunDirectory::from_path(self.out.join(own)))
     }
 }
 
@@ -78,24 +79,24 @@ mod tests {
     use squall_checker::verdict::Verdict;
 
     use super::*;
-    use crate::options::plan::of_words;
-    use crate::results::left::Left;
+    use crate::options::plan::plan_from_args;
+    use crate::results::saved_verdict::SavedVerdict;
 
-    fn plan(words: &str) -> Plan {
-        of_words(&words.split(' ').map(String::from).collect::<Vec<_>>()).expect("a plan")
+    fn test_plan(args: &str) -> Plan {
+        plan_from_args(&args.split(' ').map(String::from).collect::<Vec<_>>()).expect("a plan")
     }
 
     #[test]
     fn the_limit_follows_the_plan_of_the_run_and_not_that_of_an_earlier_one() {
         let out = tempfile::tempdir().expect("a folder");
         let write_plan = |seed: u64, plan: &Plan| {
-            let folder = RunFolder::create(out.path(), "raft", seed).expect("a run folder");
-            fs::write(folder.plan(), plan.to_json()).expect("a plan file");
+            let dir = RunDirectory::create(out.path(), "raft", seed).expect("a run folder");
+            fs::write(dir.plan(), plan.to_json()).expect("a plan file");
         };
-        write_plan(1, &plan("raft --seed=1 --time=5s"));
-        let mut deadline = Deadline::start(out.path(), PLANNED_MAX, Duration::ZERO);
-        assert_eq!(deadline.limit(), PLANNED_MAX);
-        let mut slow = plan("raft --seed=2 --time=100s");
+        write_plan(1, &test_plan("raft --seed=1 --time=5s"));
+        let mut deadline = ChildRunDeadline::start(out.path(), PLANNING_TIMEOUT, Duration::ZERO);
+        assert_eq!(deadline.limit(), PLANNING_TIMEOUT);
+        let mut slow = test_plan("raft --seed=2 --time=100s");
         slow.timing.recovery_bound_ms = 312_000;
         write_plan(2, &slow);
         assert!(deadline.limit() > Duration::from_secs(100 + 2 * 312));
@@ -105,8 +106,8 @@ mod tests {
     fn a_run_that_was_cut_off_gets_a_verdict_only_for_a_violation() {
         for (seen, expected) in [(1, None), (2, Some(Verdict::Invalid))] {
             let out = tempfile::tempdir().expect("a folder");
-            let deadline = Deadline::start(out.path(), PLANNED_MAX, Duration::ZERO);
-            let folder = RunFolder::create(out.path(), "raft", 1).expect("a run folder");
+            let deadline = ChildRunDeadline::start(out.path(), PLANNING_TIMEOUT, Duration::ZERO);
+            let dir = RunDirectory::create(out.path(), "raft", 1).expect("a run folder");
             let line = |time: u32, kind: &str, f: &str, value: u32| {
                 format!(
                     r#"{{"time":{time},"type":"{kind}","process":0,"f":"{f}","key":"k","value":{value}}}"#
@@ -119,9 +120,9 @@ mod tests {
                 line(3, "invoke", "read", 0),
                 line(4, "ok", "read", seen),
             ];
-            fs::write(folder.history(), lines.join("\n") + "\n").expect("a history");
+            fs::write(dir.history(), lines.join("\n") + "\n").expect("a history");
             assert_eq!(deadline.save_violation(), expected.is_some());
-            assert_eq!(Left::in_folder(&folder).map(|left| left.verdict), expected);
+            assert_eq!(SavedVerdict::from_run_dir(&dir).map(|left| left.verdict), expected);
         }
     }
 }

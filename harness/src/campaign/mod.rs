@@ -2,7 +2,7 @@
 //!
 //! Simulated runs are too short for that: many of them share a process.
 //!
-//! Every command that needs many runs uses a [`Pool`]: `run --runs`, `replay`, `compare`, `gate`,
+//! Every command that needs many runs uses a [`RunPool`]: `run --runs`, `replay`, `compare`, `gate`,
 //! `shrink`, `fuzz` and `zoo`. The pool kills a run that hangs, and a run that crashes does not
 //! affect the others.
 
@@ -14,15 +14,15 @@ mod deadline;
 mod duration;
 pub mod fuzz;
 pub(crate) mod gate;
-pub(crate) mod nights;
 mod pool;
 pub(crate) mod replay;
+mod reproduce;
 pub(crate) mod shrink;
-mod trial;
+pub(crate) mod trends;
 pub mod zoo;
 
-pub(crate) use self::batch::outcomes;
-pub(crate) use self::child::{ChildRun, Order};
+pub(crate) use self::batch::read_batch_outcomes;
+pub(crate) use self::child::{ChildRun, ChildRunSpec};
 pub(crate) use self::duration::expected_duration;
-pub(crate) use self::pool::{Done, Pool};
-pub(crate) use self::trial::{Seen, Trial, Trials};
+pub(crate) use self::pool::{ExitedRun, RunPool};
+pub(crate) use self::reproduce::{AttemptOutcome, Reproducer, ReproductionAttempt};

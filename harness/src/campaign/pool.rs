@@ -9,41 +9,41 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::deadline::{Deadline, PLANNED_MAX};
-use super::{ChildRun, Order};
-use crate::results::left::SAYS;
-use crate::supervise::Signals;
+use super::deadline::{ChildRunDeadline, PLANNING_TIMEOUT};
+use super::{ChildRun, ChildRunSpec};
+use crate::results::saved_verdict::OUTPUT_FILE;
+use crate::supervise::SignalReceiver;
 
 /// Time that runs get to shut down gracefully before they are killed.
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
 /// A set of concurrent child runs, each tagged with a caller-defined `T`.
-pub(crate) struct Pool<T> {
-    signals: Signals,
-    running: Vec<Running<T>>,
+pub(crate) struct RunPool<T> {
+    signals: SignalReceiver,
+    running: Vec<ActiveRun<T>>,
     /// Time limit of a run until it has written its plan.
     planned_max: Duration,
     /// Time at which the user asked the runs to stop.
-    asked_at: Option<Instant>,
+    stop_requested_at: Option<Instant>,
     longest_limit: Duration,
 }
 
-struct Running<T> {
-    what: T,
+struct ActiveRun<T> {
+    tag: T,
     /// Directory in which the run creates its run directory.
     out: PathBuf,
-    began: Instant,
-    /// The time limit from the run's plan, or `None` for a child added with [`Pool::adopt`].
-    deadline: Option<Deadline>,
+    started: Instant,
+    /// The time limit from the run's plan, or `None` for a child added with [`RunPool::adopt`].
+    deadline: Option<ChildRunDeadline>,
     child: ChildRun,
     missed_limit: Option<Duration>,
 }
 
 /// A child run that has exited.
-pub(crate) struct Done<T> {
-    pub(crate) what: T,
+pub(crate) struct ExitedRun<T> {
+    pub(crate) tag: T,
     pub(crate) out: PathBuf,
-    pub(crate) took: Duration,
+    pub(crate) elapsed: Duration,
     pub(crate) status: ExitStatus,
     /// Whether the user interrupted the run.
     pub(crate) interrupted: bool,
@@ -53,28 +53,28 @@ pub(crate) struct Done<T> {
     pub(crate) missed_limit: Option<Duration>,
 }
 
-impl<T> Pool<T> {
+impl<T> RunPool<T> {
     /// Creates an empty pool and takes over signal handling. Call this before spawning any thread.
     ///
     /// # Errors
     /// Fails if signal handling cannot be set up.
-    pub(crate) fn new() -> Result<Pool<T>> {
-        Ok(Pool {
-            signals: Signals::take()?,
+    pub(crate) fn new() -> Result<RunPool<T>> {
+        Ok(RunPool {
+            signals: SignalReceiver::install()?,
             running: Vec::new(),
-            planned_max: PLANNED_MAX,
-            asked_at: None,
-            longest_limit: PLANNED_MAX,
+            planned_max: PLANNING_TIMEOUT,
+            stop_requested_at: None,
+            longest_limit: PLANNING_TIMEOUT,
         })
     }
 
     /// Returns the signal listener, so that work between runs can react to Ctrl-C.
-    pub(crate) fn signals(&self) -> &Signals {
+    pub(crate) fn signals(&self) -> &SignalReceiver {
         &self.signals
     }
 
     /// Hands over the signal listener, for runs that do not use a pool.
-    pub(crate) fn into_signals(self) -> Signals {
+    pub(crate) fn into_signals(self) -> SignalReceiver {
         self.signals
     }
 
@@ -85,10 +85,10 @@ impl<T> Pool<T> {
 
     /// Iterates over the labels of the running children.
     pub(crate) fn labels(&self) -> impl Iterator<Item = &T> {
-        self.running.iter().map(|run| &run.what)
+        self.running.iter().map(|run| &run.tag)
     }
 
-    /// Returns the longest time limit that [`Pool::kill_hung_runs`] has seen for any run.
+    /// Returns the longest time limit that [`RunPool::kill_hung_runs`] has seen for any run.
     pub(crate) fn longest_limit(&self) -> Duration {
         self.longest_limit
     }
@@ -97,28 +97,33 @@ impl<T> Pool<T> {
     ///
     /// # Errors
     /// Fails if the directory cannot be written or the process cannot be spawned.
-    pub(crate) fn start(&mut self, what: T, out: PathBuf, order: Order) -> Result<()> {
+    pub(crate) fn start(&mut self, tag: T, out: PathBuf, order: ChildRunSpec) -> Result<()> {
         fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
-        let says =
-            File::create(out.join(SAYS)).context("cannot create the output file of a run")?;
-        self.start_aloud(what, out, Order { says: Some(says), ..order })
+        let output_file = File::create(out.join(OUTPUT_FILE))
+            .context("cannot create the output file of a run")?;
+        self.start_with_terminal(tag, out, ChildRunSpec { log_file: Some(output_file), ..order })
     }
 
     /// Starts a run that writes to this process's terminal, unless `order` names an output file.
     ///
     /// # Errors
     /// Fails if the process cannot be spawned.
-    pub(crate) fn start_aloud(&mut self, what: T, out: PathBuf, order: Order) -> Result<()> {
-        let deadline = Deadline::start(&out, self.planned_max, order.holds);
-        let child = ChildRun::start(&out, order)?;
-        self.running.push(Running::new(what, out, child, Some(deadline)));
+    pub(crate) fn start_with_terminal(
+        &mut self,
+        tag: T,
+        out: PathBuf,
+        order: ChildRunSpec,
+    ) -> Result<()> {
+        let deadline = ChildRunDeadline::start(&out, self.planned_max, order.hold_time);
+        let child = ChildRun::spawn(&out, order)?;
+        self.running.push(ActiveRun::new(tag, out, child, Some(deadline)));
         Ok(())
     }
 
     /// Adds a child that has no plan, and therefore no time limit, such as a batch of simulations.
-    /// The caller can enforce its own limit with [`Pool::kill_if`].
+    /// The caller can enforce its own limit with [`RunPool::kill_if`].
     pub(crate) fn adopt(&mut self, what: T, out: PathBuf, child: ChildRun) {
-        self.running.push(Running::new(what, out, child, None));
+        self.running.push(ActiveRun::new(what, out, child, None));
     }
 
     /// Waits for the next run to exit, or returns `None` if none is running.
@@ -128,7 +133,7 @@ impl<T> Pool<T> {
     ///
     /// # Errors
     /// Fails if waiting for a child process fails.
-    pub(crate) fn next(&mut self) -> Result<Option<Done<T>>> {
+    pub(crate) fn wait_next(&mut self) -> Result<Option<ExitedRun<T>>> {
         while !self.running.is_empty() {
             if let Some(done) = self.try_next()? {
                 done.log_missed_limit();
@@ -141,11 +146,11 @@ impl<T> Pool<T> {
     }
 
     /// Removes and returns a child that has exited, if there is one. Fails if `waitpid` fails.
-    pub(crate) fn try_next(&mut self) -> Result<Option<Done<T>>> {
+    pub(crate) fn try_next(&mut self) -> Result<Option<ExitedRun<T>>> {
         for place in 0..self.running.len() {
-            if let Some(status) = self.running[place].child.ended()? {
+            if let Some(status) = self.running[place].child.try_wait()? {
                 return Ok(Some(
-                    self.running.remove(place).finish(status, self.asked_at.is_some()),
+                    self.running.remove(place).finish(status, self.stop_requested_at.is_some()),
                 ));
             }
         }
@@ -157,8 +162,8 @@ impl<T> Pool<T> {
     /// cannot be read.
     pub(crate) fn handle_signals(&mut self) -> Result<()> {
         let signals = self.signals.wait()?;
-        let is_late = self.asked_at.is_some_and(|at| at.elapsed() > STOP_GRACE);
-        if is_late || signals > 1 || (signals == 1 && self.asked_at.is_some()) {
+        let is_late = self.stop_requested_at.is_some_and(|at| at.elapsed() > STOP_GRACE);
+        if is_late || signals > 1 || (signals == 1 && self.stop_requested_at.is_some()) {
             self.kill_if(|_, _| true);
         } else if signals == 1 {
             self.interrupt();
@@ -168,19 +173,19 @@ impl<T> Pool<T> {
 
     /// Sends SIGTERM to all children and starts the grace period.
     pub(crate) fn interrupt(&mut self) {
-        self.asked_at = Some(Instant::now());
-        self.running.iter().for_each(|run| run.child.ask());
+        self.stop_requested_at = Some(Instant::now());
+        self.running.iter().for_each(|run| run.child.request_stop());
     }
 
     /// Sends SIGTERM to each child in turn, waits for it to exit, and discards its result.
     pub(crate) fn shut_down(mut self) {
-        self.running.iter_mut().for_each(|run| run.child.end());
+        self.running.iter_mut().for_each(|run| run.child.terminate());
     }
 
     /// Kills each child for whose label and running time `predicate` returns true.
     pub(crate) fn kill_if(&mut self, predicate: impl Fn(&T, Duration) -> bool) {
         let matching =
-            self.running.iter_mut().filter(|run| predicate(&run.what, run.began.elapsed()));
+            self.running.iter_mut().filter(|run| predicate(&run.tag, run.started.elapsed()));
         matching.for_each(|run| run.child.kill());
     }
 
@@ -190,7 +195,7 @@ impl<T> Pool<T> {
             let Some(deadline) = &mut run.deadline else { continue };
             self.longest_limit = self.longest_limit.max(deadline.limit());
             // A run that has just exited is collected by the next poll.
-            if run.child.ended()?.is_none() && deadline.has_passed() {
+            if run.child.try_wait()?.is_none() && deadline.has_passed() {
                 run.missed_limit = Some(deadline.limit());
                 run.child.kill();
             }
@@ -199,27 +204,40 @@ impl<T> Pool<T> {
     }
 }
 
-impl<T> Running<T> {
-    fn new(what: T, out: PathBuf, child: ChildRun, deadline: Option<Deadline>) -> Running<T> {
-        Running { what, out, began: Instant::now(), deadline, child, missed_limit: None }
+impl<T> ActiveRun<T> {
+    fn new(
+        what: T,
+        out: PathBuf,
+        child: ChildRun,
+        deadline: Option<ChildRunDeadline>,
+    ) -> ActiveRun<T> {
+        ActiveRun { tag: what, out, started: Instant::now(), deadline, child, missed_limit: None }
     }
 
-    fn finish(self, status: ExitStatus, interrupted: bool) -> Done<T> {
-        let Running { what, out, began, deadline, missed_limit, .. } = self;
+    fn finish(self, status: ExitStatus, interrupted: bool) -> ExitedRun<T> {
+        let ActiveRun { tag: what, out, started: began, deadline, missed_limit, .. } = self;
         let took = began.elapsed();
         // Skip the check after Ctrl-C, since the user does not want to wait for it.
         let was_cut_off_with_violation = status.code().is_none()
             && !interrupted
             && deadline.is_some_and(|deadline| deadline.save_violation());
-        Done { what, out, took, status, interrupted, was_cut_off_with_violation, missed_limit }
+        ExitedRun {
+            tag: what,
+            out,
+            elapsed: took,
+            status,
+            interrupted,
+            was_cut_off_with_violation,
+            missed_limit,
+        }
     }
 }
 
-impl<T> Done<T> {
+impl<T> ExitedRun<T> {
     /// Appends an error to the run's output file if the run exceeded its time limit.
     fn log_missed_limit(&self) {
         let Some(most) = self.missed_limit else { return };
-        let says = OpenOptions::new().append(true).open(self.out.join(SAYS));
+        let says = OpenOptions::new().append(true).open(self.out.join(OUTPUT_FILE));
         // A run without an output file wrote to the terminal, where its missing verdict is
         // reported.
         let _ = says.and_then(|mut says| {
@@ -233,26 +251,26 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::results::left::last_words;
+    use crate::results::saved_verdict::read_last_error;
 
     #[test]
-    fn a_run_that_hangs_is_ended_and_says_so_and_the_others_go_on() {
-        let folder = tempfile::tempdir().unwrap();
+    fn a_hung_run_is_killed_with_an_error_while_others_continue() {
+        let dir = tempfile::tempdir().unwrap();
         let program = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
-            Order { squall: Some(path), ..Order::default() }
+            ChildRunSpec { squall: Some(path), ..ChildRunSpec::default() }
         };
-        let mut pool = Pool::new().unwrap();
+        let mut pool = RunPool::new().unwrap();
         pool.planned_max = Duration::from_millis(100);
-        pool.start("hangs", folder.path().join("1"), program("hangs", "exec sleep 60")).unwrap();
-        pool.start("ends", folder.path().join("2"), program("ends", "exit 3")).unwrap();
+        pool.start("hangs", dir.path().join("1"), program("hangs", "exec sleep 60")).unwrap();
+        pool.start("ends", dir.path().join("2"), program("ends", "exit 3")).unwrap();
         let mut ended = Vec::new();
-        while let Some(done) = pool.next().unwrap() {
+        while let Some(done) = pool.wait_next().unwrap() {
             assert!(!done.interrupted);
-            assert_eq!(done.missed_limit.is_some(), done.what == "hangs");
-            ended.push((done.what, done.status.code(), last_words(&done.out)));
+            assert_eq!(done.missed_limit.is_some(), done.tag == "hangs");
+            ended.push((done.tag, done.status.code(), read_last_error(&done.out)));
         }
         ended.sort();
         let why = "error: the run did not finish within 0 s".to_owned();

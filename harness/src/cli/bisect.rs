@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use crate::campaign::bisect::{self, Bisected, Options};
-use crate::campaign::replay::recall::{Broken, Recalled};
+use crate::campaign::bisect::{self, BisectOptions, BisectOutcome};
+use crate::campaign::replay::original::{OriginalRun, OriginalViolation};
 use crate::exit;
 use crate::options::history_file::{self, HistoryArgs};
+use crate::report::formatting::escape_text;
 use crate::report::stdout;
-use crate::report::words::shown;
 
 /// What `squall bisect` takes.
 #[derive(Debug, clap::Args)]
@@ -54,33 +54,34 @@ pub(super) struct BisectArgs {
 
 /// Bisects and prints the first bad revision. Returns 0 if it was found, or 2 if the violation
 /// reproduces too rarely.
-pub(super) fn bisect(args: &BisectArgs) -> Result<u8> {
-    let input = history_file::open(&args.input, &args.out)?;
-    let broken = Broken::expected(&input, &args.history)?;
-    let recalled = Recalled::of(&input, &args.history, &[])?;
-    recalled.left_out.iter().for_each(|what| {
-        stdout::note(&format!("the replay differs from the original run: {what}"))
+pub(super) fn run_bisect(args: &BisectArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.input, &args.out)?;
+    let violation = OriginalViolation::require_from_run(&input, &args.history)?;
+    let original = OriginalRun::load(&input, &args.history, &[])?;
+    original.omissions.iter().for_each(|what| {
+        stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
-    let run = input.folder().map_or_else(|| args.input.clone(), |folder| folder.typed());
+    let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
-    let options = Options {
-        wanted: broken.group(&recalled.plan),
-        plan: recalled.plan,
+    let options = BisectOptions {
+        target_group: violation.group(&original.plan),
+        plan: original.plan,
         repository: args.repository.clone(),
         good: args.good.clone(),
         bad: args.bad.clone(),
         build: args.build.clone(),
         program: args.program.clone(),
-        to: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
+        out_dir: args.to.clone().unwrap_or_else(|| args.out.join(format!("bisect-{run}"))),
     };
-    let (text, code) = match bisect::play(&options)? {
-        Bisected::Interrupted => return Ok(exit::INTERRUPTED),
-        Bisected::NotBad(why) => (format!("UNKNOWN  {}\n", shown(&why)), exit::UNKNOWN),
-        Bisected::Found { first, certainty, runs, skipped } => {
+    let (text, code) = match bisect::run_bisection(&options)? {
+        BisectOutcome::Interrupted => return Ok(exit::INTERRUPTED),
+        BisectOutcome::NotBad(why) => (format!("UNKNOWN  {}\n", escape_text(&why)), exit::UNKNOWN),
+        BisectOutcome::Found { first, certainty, runs, skipped } => {
             let mut text = match &first[..] {
-                [one] => format!("The violation was introduced by {}\n", shown(&one.name())),
+                [one] => format!("The violation was introduced by {}\n", escape_text(&one.label())),
                 several => {
-                    let names = several.iter().map(|one| format!("  {}\n", shown(&one.name())));
+                    let names =
+                        several.iter().map(|one| format!("  {}\n", escape_text(&one.label())));
                     format!(
                         "The violation was introduced by one of these commits:\n{}",
                         names.collect::<String>()
@@ -90,8 +91,8 @@ pub(super) fn bisect(args: &BisectArgs) -> Result<u8> {
             let percent = (certainty * 1_000.0).floor() / 10.0;
             text.push_str(&format!("  confidence {percent} %, after {runs} runs\n"));
             for (revision, why) in skipped {
-                let line = format!("skipped {}: {why}", revision.name());
-                text.push_str(&format!("  {}\n", shown(&line)));
+                let line = format!("skipped {}: {why}", revision.label());
+                text.push_str(&format!("  {}\n", escape_text(&line)));
             }
             (text, exit::VALID)
         }

@@ -5,29 +5,29 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use squall_checker::history::History;
-use squall_checker::judge::{
-    Chosen, Traces, has_levels, judge_by_external_model, judge_interpretations_at,
-    judge_transactions,
+use squall_checker::check::{
+    AvailableTraces, ModelSource, check_interpretations_at, check_transaction_file,
+    check_with_external_model, uses_isolation_checker,
 };
+use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
-use super::interrupt::Interrupt;
+use super::interrupt::InterruptHandler;
 use super::{page, proof};
+use crate::checking::{read_traces, serving_program_note, write_replay_plan};
 use crate::exit::usage;
-use crate::judging::{read_traces, store_replay, what_served};
 use crate::memory;
 use crate::model_program::{self, ModelProgram};
-use crate::options::history_file::{self, Contents, HistoryArgs};
-use crate::options::judging::{Deadline, JudgeArgs};
-use crate::report::hints::{self, Done};
-use crate::report::numbers::Numbers;
-use crate::report::{Extent, Report, WitnessAt, stdout};
-use crate::results::{Input, RunFolder};
+use crate::options::checking::{CheckDeadline, CheckerArgs};
+use crate::options::history_file::{self, HistoryArgs, HistoryFileContents};
+use crate::report::hints::{self, CompletedCommand};
+use crate::report::stats::RunStats;
+use crate::report::{Report, ReportExtent, WitnessLocation, stdout};
+use crate::results::{CheckInput, RunDirectory};
 
 /// What `squall check` takes.
 #[derive(Debug, clap::Args)]
-#[command(after_long_help = [history_file::FORMATS, model_program::HELP].join("\n\n"))]
+#[command(after_long_help = [history_file::FORMATS_HELP, model_program::HELP].join("\n\n"))]
 pub(super) struct CheckArgs {
     /// Run directory or history file to check; `latest` is the most recent run, and `-` reads
     /// standard input
@@ -43,7 +43,7 @@ pub(super) struct CheckArgs {
     numbers: bool,
 
     #[command(flatten)]
-    wishes: Wishes,
+    wishes: CheckOutputArgs,
 
     /// Verify a proof written by `--proof` instead of running the checker. The exit code is 0 if
     /// the proof shows that every key is valid, 1 if it shows that a key is invalid, and 2 if it
@@ -52,7 +52,7 @@ pub(super) struct CheckArgs {
     verify: Option<PathBuf>,
 
     #[command(flatten)]
-    judging: JudgeArgs,
+    judging: CheckerArgs,
 
     #[command(flatten)]
     history: HistoryArgs,
@@ -61,16 +61,16 @@ pub(super) struct CheckArgs {
 impl CheckArgs {
     /// Parses a plain `squall check FILE` without clap, whose parser takes as long to build as a
     /// small history takes to check. Returns `None` for any other command line.
-    pub(super) fn without_options(words: &[OsString]) -> Option<CheckArgs> {
-        let [_, verb, input] = words else { return None };
+    pub(super) fn parse_fast_path(argv: &[OsString]) -> Option<CheckArgs> {
+        let [_, command, input] = argv else { return None };
         let is_path = input.as_encoded_bytes().first().is_some_and(|first| *first != b'-');
-        (verb == "check" && is_path).then(|| CheckArgs {
+        (command == "check" && is_path).then(|| CheckArgs {
             input: input.into(),
             out: "results".into(),
             numbers: false,
-            wishes: Wishes::default(),
+            wishes: CheckOutputArgs::default(),
             verify: None,
-            judging: JudgeArgs::default(),
+            judging: CheckerArgs::default(),
             history: HistoryArgs::default(),
         })
     }
@@ -78,7 +78,7 @@ impl CheckArgs {
 
 /// Files that the user wants beside the answer.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Wishes {
+pub(super) struct CheckOutputArgs {
     /// Write a diagram of the violation to this file, as an HTML page; if the name ends in `.svg`,
     /// write only the image
     #[arg(long, value_name = "OUT.html")]
@@ -95,98 +95,102 @@ pub(super) struct Wishes {
 }
 
 /// Checks the run or history file named in `args`, or verifies a proof for it.
-pub(super) fn check(args: &CheckArgs) -> Result<u8> {
-    memory::explain_refusals();
-    args.judging.refuse_contradiction()?;
-    let input = history_file::open(&args.input, &args.out)?;
+pub(super) fn run_check(args: &CheckArgs) -> Result<u8> {
+    memory::enable_oom_message();
+    args.judging.reject_conflicting_level()?;
+    let input = history_file::resolve_input(&args.input, &args.out)?;
     if args.verify.is_some() || args.wishes.proof.is_some() {
-        history_file::refuse_unnamed(&input.history())?;
+        history_file::require_single_file(&input.history())?;
     }
     if let Some(proof) = &args.verify {
-        return proof::verify(proof, &input.history(), &args.history, args.judging.level);
+        return proof::verify_proof(proof, &input.history(), &args.history, args.judging.level);
     }
-    let wanted = [&args.wishes.picture, &args.wishes.report, &args.wishes.proof];
-    for path in wanted.into_iter().flatten() {
+    let outputs = [&args.wishes.picture, &args.wishes.report, &args.wishes.proof];
+    for path in outputs.into_iter().flatten() {
         refuse_to_overwrite(path, &input.history())?;
     }
-    let done = Done::Check { numbers: args.numbers };
-    judge_and_print(&input, &args.input, &args.history, &args.judging, &args.wishes, done)
+    let done = CompletedCommand::Check { numbers: args.numbers };
+    check_and_print(&input, &args.input, &args.history, &args.judging, &args.wishes, done)
 }
 
 /// Checks a run or history file, prints the verdict, saves it in the run directory if there is one,
 /// and returns the exit code. `display_path` is the input's path for use in suggested commands.
-pub(super) fn judge_and_print(
-    input: &Input,
-    typed: &Path,
-    reading: &HistoryArgs,
-    judging: &JudgeArgs,
-    wishes: &Wishes,
-    done: Done,
+pub(super) fn check_and_print(
+    input: &CheckInput,
+    display_path: &Path,
+    history_args: &HistoryArgs,
+    check_args: &CheckerArgs,
+    outputs: &CheckOutputArgs,
+    done: CompletedCommand,
 ) -> Result<u8> {
-    let command = judging.model_program.as_deref();
+    let command = check_args.model_program.as_deref();
     // Only an HTML report, a proof and a model program need the operations' full contents.
-    let is_outlined = input.folder().is_none()
-        && wishes.report.is_none()
-        && wishes.proof.is_none()
+    let is_outlined = input.run_dir().is_none()
+        && outputs.report.is_none()
+        && outputs.proof.is_none()
         && command.is_none();
     let is_verbatim = command.is_some();
-    let reading = &HistoryArgs { model: judging.model, is_verbatim, ..reading.clone() };
-    let contents = history_file::contents(&input.history(), reading, |file| {
-        is_outlined && has_levels(file, judging.model)
+    let history_args =
+        &HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
+    let contents = history_file::read_contents(&input.history(), history_args, |file| {
+        is_outlined && uses_isolation_checker(file, check_args.model)
     })?;
-    if let (Contents::History(read), Some(_)) = (&contents, &wishes.proof) {
-        history_file::refuse_unportable(&read.main.history, "a proof")?;
+    if let (HistoryFileContents::History(read), Some(_)) = (&contents, &outputs.proof) {
+        history_file::require_portable(&read.main.history, "a proof")?;
     }
     // A run handles signals itself.
-    let interrupt = (done != Done::Run).then(Interrupt::watch).transpose()?;
+    let interrupt = (done != CompletedCommand::Run).then(InterruptHandler::install).transpose()?;
     if let Some(interrupt) = interrupt.as_ref().filter(|_| contents.is_large()) {
         interrupt.start();
     }
-    let interrupted = || interrupt.as_ref().is_some_and(Interrupt::asked);
-    let deadline = judging.deadline();
-    let stop = || interrupted() || deadline.passed();
-    let limits = model_program::Limits {
-        timeout: judging.model_timeout(),
+    let interrupted = || interrupt.as_ref().is_some_and(InterruptHandler::poll_stop);
+    let deadline = check_args.start_deadline();
+    let stop = || interrupted() || deadline.has_passed();
+    let limits = model_program::ResponseLimits {
+        timeout: check_args.model_timeout(),
         is_interrupted: &interrupted,
-        is_over_budget: &|| deadline.passed(),
+        is_over_budget: &|| deadline.has_passed(),
     };
     let mut program = command.map(|command| ModelProgram::start(command, limits)).transpose()?;
-    let level = judging.level;
-    let judging = judging.judging(&stop);
-    let is_stored = input.folder().is_some();
-    let extent = Extent {
-        latencies: is_stored || wishes.report.is_some() || done != (Done::Check { numbers: false }),
-        pictures: is_stored || wishes.picture.is_some(),
+    let level = check_args.level;
+    let check_args = check_args.check_options(&stop);
+    let is_stored = input.run_dir().is_some();
+    let extent = ReportExtent {
+        latencies: is_stored
+            || outputs.report.is_some()
+            || done != (CompletedCommand::Check { numbers: false }),
+        pictures: is_stored || outputs.picture.is_some(),
     };
-    let judge = || match contents {
-        Contents::Transactions(file) => {
-            let (judgement, history) = judge_transactions(*file, &judging, level);
-            let numbers = Numbers::of(&history, extent.latencies);
-            (Report::on(&history, extent, judgement, numbers), history, None)
+    let run_checker = || match contents {
+        HistoryFileContents::Transactions(file) => {
+            let (result, history) = check_transaction_file(*file, &check_args, level);
+            let numbers = RunStats::from_history(&history, extent.latencies);
+            (Report::from_parts(&history, extent, result, numbers), history, None)
         }
-        Contents::History(interpretations) => {
+        HistoryFileContents::History(interpretations) => {
             let history = &interpretations.main.history;
-            let of_nodes = input.folder().map(|folder| read_traces(folder, history));
-            let traces = of_nodes.as_ref().map_or(Traces::Missing, Traces::AtHand);
-            let report = Report::by(history, extent, || match &mut program {
+            let node_traces = input.run_dir().map(|dir| read_traces(dir, history));
+            let traces =
+                node_traces.as_ref().map_or(AvailableTraces::Missing, AvailableTraces::AtHand);
+            let report = Report::from_check(history, extent, || match &mut program {
                 Some(model) => {
-                    judge_by_external_model(&interpretations, traces, model, &judging.options)
+                    check_with_external_model(&interpretations, traces, model, &check_args.options)
                 }
-                None => judge_interpretations_at(&interpretations, traces, &judging, level),
+                None => check_interpretations_at(&interpretations, traces, &check_args, level),
             });
             let report = report.with_ignored_fields(interpretations.ignored_fields());
-            (report, interpretations.main.history, of_nodes)
+            (report, interpretations.main.history, node_traces)
         }
     };
-    let (mut report, history, of_nodes) = match &interrupt {
-        Some(interrupt) => interrupt.during(judge),
-        None => judge(),
+    let (mut report, history, node_traces) = match &interrupt {
+        Some(interrupt) => interrupt.run_interruptible(run_checker),
+        None => run_checker(),
     };
     program.map(ModelProgram::finish).transpose()?;
     report.objects.model_program = command.map(str::to_owned);
     let history = &history;
-    say_what_ended(&mut report, &deadline);
-    let ended_early = interrupt.as_ref().is_some_and(Interrupt::was_asked)
+    add_budget_note(&mut report, &deadline);
+    let ended_early = interrupt.as_ref().is_some_and(InterruptHandler::was_stop_requested)
         && report
             .judgement
             .examination
@@ -200,47 +204,55 @@ pub(super) fn judge_and_print(
                 .into(),
         );
     }
-    report.judgement.notes.extend(input.folder().and_then(what_served));
-    say_what_was_guessed(history, &report);
+    report.judgement.notes.extend(input.run_dir().and_then(serving_program_note));
+    report_inferred_model(history, &report);
     // Keep the stored verdict: it may be more complete, and it depends on no external model
     // program.
-    let keeps_folder = ended_early || command.is_some();
-    let witness_at = if keeps_folder { WitnessAt::Inline } else { store(input, &report)? };
-    if let Some(path) = &wishes.picture {
-        store_picture(path, &report)?;
+    let is_read_only = ended_early || command.is_some();
+    let witness_at =
+        if is_read_only { WitnessLocation::Inline } else { save_verdict(input, &report)? };
+    if let Some(path) = &outputs.picture {
+        save_picture(path, &report)?;
     }
     // Save the replay plan first, since the report refers to it for hitting the same nodes.
-    if let (Done::Run, Some(folder)) = (done, input.folder()) {
-        store_replay(folder, history);
+    if let (CompletedCommand::Run, Some(dir)) = (done, input.run_dir()) {
+        write_replay_plan(dir, history);
     }
-    let folder = input.folder().filter(|_| !keeps_folder);
-    let link = page::store(&report, history, of_nodes.as_ref(), folder, typed, &wishes.report)?;
-    if let Some(path) = &wishes.proof {
-        proof::store(path, &input.history(), history, &report.judgement, &judging)?;
+    let dir = input.run_dir().filter(|_| !is_read_only);
+    let link = page::save_report(
+        &report,
+        history,
+        node_traces.as_ref(),
+        dir,
+        display_path,
+        &outputs.report,
+    )?;
+    if let Some(path) = &outputs.proof {
+        proof::write_proof(path, &input.history(), history, &report.judgement, &check_args)?;
     }
-    if let Some(folder) = input.folder().filter(|_| stdout::is_brief()) {
-        stdout::print(&report.brief_text(&witness_at, folder, &link));
+    if let Some(dir) = input.run_dir().filter(|_| stdout::is_brief()) {
+        stdout::print(&report.brief_text(&witness_at, dir, &link));
     } else {
         stdout::print(&report.verdict_text(&witness_at));
-        if done != (Done::Check { numbers: false }) {
+        if done != (CompletedCommand::Check { numbers: false }) {
             stdout::print(&report.numbers_text());
             // Timings go to stderr, since stdout must be identical on every machine.
-            stdout::note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
+            stdout::print_note(&format!("checked in {:.2} s", deadline.elapsed().as_secs_f64()));
         }
-        stdout::print(&hints::text(&report, done, typed, input.folder()));
+        stdout::print(&hints::format_hints(&report, done, display_path, input.run_dir()));
         stdout::print(&link);
     }
-    if let (Done::Run, Some(folder)) = (done, input.folder()) {
-        store_binary(folder, history);
+    if let (CompletedCommand::Run, Some(dir)) = (done, input.run_dir()) {
+        save_binary_history(dir, history);
     }
     Ok(report.exit_code())
 }
 
 /// Adds a note if the time budget cut the check short, unless all isolation levels were decided.
-fn say_what_ended(report: &mut Report, deadline: &Deadline) {
+fn add_budget_note(report: &mut Report, deadline: &CheckDeadline) {
     let levels = report.judgement.levels.as_ref();
     if levels.is_none_or(|levels| !levels.undecided.is_empty()) {
-        report.judgement.notes.extend(deadline.note());
+        report.judgement.notes.extend(deadline.timeout_note());
     }
 }
 
@@ -259,11 +271,11 @@ fn refuse_to_overwrite(path: &Path, history: &Path) -> Result<()> {
 }
 
 /// Prints which model was used, if it was inferred from the operation names.
-fn say_what_was_guessed(history: &History, report: &Report) {
-    let examination = &report.judgement.examination;
-    if examination.chosen == Chosen::Guessed && !history.operations.is_empty() {
-        let name = examination.model.name();
-        stdout::note(&format!(
+fn report_inferred_model(history: &History, report: &Report) {
+    let checked = &report.judgement.examination;
+    if checked.chosen == ModelSource::Guessed && !history.operations.is_empty() {
+        let name = checked.model.name();
+        stdout::print_note(&format!(
             "inferred the model from the operation names: checked as {name} (`--model {name}`)"
         ));
     }
@@ -271,30 +283,30 @@ fn say_what_was_guessed(history: &History, report: &Report) {
 
 /// Saves the verdict in the run directory. A write failure only prints a note, so that read-only
 /// runs can be checked.
-fn store(input: &Input, report: &Report) -> Result<WitnessAt> {
-    let Some(folder) = input.folder() else {
-        return Ok(WitnessAt::Inline);
+fn save_verdict(input: &CheckInput, report: &Report) -> Result<WitnessLocation> {
+    let Some(dir) = input.run_dir() else {
+        return Ok(WitnessLocation::Inline);
     };
-    match folder.write_judgement(&report.files()) {
-        Ok(()) => Ok(WitnessAt::folder(folder)),
+    match dir.write_check_result(&report.files()) {
+        Ok(()) => Ok(WitnessLocation::in_run_dir(dir)),
         Err(error) => {
-            stdout::note(&format!("cannot save the verdict: {error}"));
-            Ok(WitnessAt::Inline)
+            stdout::print_note(&format!("cannot save the verdict: {error}"));
+            Ok(WitnessLocation::Inline)
         }
     }
 }
 
 /// Also saves the history in binary format. The copy is a convenience, so errors are only logged.
-fn store_binary(folder: &RunFolder, history: &History) {
-    if let Err(error) = folder.write_binary_history(history) {
+fn save_binary_history(dir: &RunDirectory, history: &History) {
+    if let Err(error) = dir.write_binary_history(history) {
         tracing::warn!(%error, "cannot write the binary history");
     }
 }
 
 /// Writes the diagram of the violation to `path`, or explains why there is none.
-fn store_picture(path: &Path, report: &Report) -> Result<()> {
+fn save_picture(path: &Path, report: &Report) -> Result<()> {
     let Some(picture) = &report.picture else {
-        stdout::note("no picture written: there is no safety violation to draw");
+        stdout::print_note("no picture written: there is no safety violation to draw");
         return Ok(());
     };
     let is_svg = path.extension().is_some_and(|extension| extension == "svg");
@@ -308,17 +320,17 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::cli::{Cli, Verb};
+    use crate::cli::{Cli, CliCommand};
 
     #[test]
     fn the_shortcut_for_a_plain_check_agrees_with_clap() {
         let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
         let plain = words("squall check h.jsonl");
-        let Verb::Check(parsed) = Cli::parse_from(&plain).verb else { panic!("no check") };
-        let shortcut = CheckArgs::without_options(&plain).unwrap();
+        let CliCommand::Check(parsed) = Cli::parse_from(&plain).verb else { panic!("no check") };
+        let shortcut = CheckArgs::parse_fast_path(&plain).unwrap();
         assert_eq!(format!("{shortcut:?}"), format!("{:?}", *parsed));
         for other in ["squall check -h", "squall check ", "squall check a b", "squall show a"] {
-            assert!(CheckArgs::without_options(&words(other)).is_none(), "{other}");
+            assert!(CheckArgs::parse_fast_path(&words(other)).is_none(), "{other}");
         }
     }
 }

@@ -6,17 +6,19 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 
 use crate::campaign::compare::report;
-use crate::campaign::compare::{self, Choice, Guarantee, Options, Variant};
+use crate::campaign::compare::{
+    self, CompareOptions, Recommendation, RequiredGuarantee, SettingVariant,
+};
 use crate::campaign::expected_duration;
 use crate::exit::{self, usage};
-use crate::options::plan::of_words;
+use crate::options::plan::plan_from_args;
 use crate::options::program::{self, ProgramArgs};
 use crate::parse::duration::parse_time_ms;
+use crate::report::formatting::plural;
 use crate::report::stdout;
-use crate::report::words::plural;
-use crate::seed::draw_seed;
+use crate::seed::random_seed;
 use crate::systems::SystemPlan;
-use crate::systems::quorum::Versions;
+use crate::systems::quorum::VersionSchemeOption;
 
 /// What `squall compare` takes.
 #[derive(Debug, clap::Args)]
@@ -32,13 +34,13 @@ pub(super) struct CompareArgs {
 
     /// For the `quorum` store: number of replies that a read waits for, as a number or a range
     /// [default: 1..N]
-    #[arg(long, value_name = "RANGE", value_parser = range)]
-    r: Option<Range>,
+    #[arg(long, value_name = "RANGE", value_parser = parse_range)]
+    r: Option<QuorumSizeRange>,
 
     /// For the `quorum` store: number of acknowledgements that a write waits for, as a number or a
     /// range [default: 1..N]
-    #[arg(long, value_name = "RANGE", value_parser = range)]
-    w: Option<Range>,
+    #[arg(long, value_name = "RANGE", value_parser = parse_range)]
+    w: Option<QuorumSizeRange>,
 
     /// For the `quorum` store: whether reads write the value back to a quorum before they return;
     /// `on,off` compares both
@@ -49,7 +51,7 @@ pub(super) struct CompareArgs {
         default_value = "on",
         hide_possible_values = true
     )]
-    write_back: Vec<Switch>,
+    write_back: Vec<OnOff>,
 
     /// For the `quorum` store: the same as `--write-back off,on`
     #[arg(long, hide = true)]
@@ -64,7 +66,7 @@ pub(super) struct CompareArgs {
         default_value = "quorum",
         hide_possible_values = true
     )]
-    versions: Vec<Versions>,
+    versions: Vec<VersionSchemeOption>,
 
     /// Faults to test each configuration under, as a comma-separated list. Each item is a fault
     /// profile, or fault kinds joined by `+`, and gets its own table row
@@ -78,7 +80,7 @@ pub(super) struct CompareArgs {
 
     /// Guarantee that a configuration must provide to be recommended
     #[arg(long, value_name = "GUARANTEE", value_enum, default_value_t)]
-    guarantee: Guarantee,
+    guarantee: RequiredGuarantee,
 
     /// Length of each run [default: 5s, or longer if the restart and failover times in a cluster
     /// file (`returns`, `takes_over`) require it]
@@ -110,34 +112,34 @@ pub(super) struct CompareArgs {
 
 /// Whether something is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Switch {
+enum OnOff {
     On,
     Off,
 }
 
 /// An inclusive range of quorum sizes, as given to `--r` or `--w`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Range(u32, u32);
+struct QuorumSizeRange(u32, u32);
 
-fn range(text: &str) -> Result<Range, String> {
+fn parse_range(text: &str) -> Result<QuorumSizeRange, String> {
     let (from, to) = text.split_once("..").unwrap_or((text, text));
     let numbers = from.parse().ok().zip(to.parse().ok());
     let range = numbers.filter(|(from, to)| (1..=*to).contains(from));
     range
-        .map(|(from, to)| Range(from, to))
+        .map(|(from, to)| QuorumSizeRange(from, to))
         .ok_or_else(|| "expected a number, or a range such as 1..3".to_owned())
 }
 
 /// Runs the comparison and prints its table. Violations are measurements here and do not affect the
 /// exit code.
-pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
-    let seed = args.seed.map_or_else(draw_seed, Ok)?;
-    stdout::note(&format!("seed {seed}"));
-    let mut options = Options {
-        variants: with_programs(variants(args)?, &args.program)?,
-        faults: args.profiles.iter().map(|storm| storm.replace('+', ",")).collect(),
+pub(super) fn run_compare(args: &CompareArgs) -> Result<u8> {
+    let seed = args.seed.map_or_else(random_seed, Ok)?;
+    stdout::print_note(&format!("seed {seed}"));
+    let mut options = CompareOptions {
+        variants: with_programs(variants_from_args(args)?, &args.program)?,
+        faults: args.profiles.iter().map(|profile| profile.replace('+', ",")).collect(),
         concurrency: args.concurrency.clone(),
-        time_ms: args.time.unwrap_or(TIME_MS),
+        time_ms: args.time.unwrap_or(DEFAULT_TIME_MS),
         repetitions: args.repetitions,
         seed,
         out: args.out.clone().unwrap_or_else(|| format!("results/compare-{seed}").into()),
@@ -146,90 +148,93 @@ pub(super) fn compare(args: &CompareArgs) -> Result<u8> {
     if args.time.is_none() {
         options.time_ms = options.time_ms.max(options.time_for_slow_stores_ms());
     }
-    stdout::note(&expected(&options));
-    let played = compare::play(&options)?;
-    let choice = Choice::of(&played.cells, args.guarantee);
-    let beside: Vec<_> = played.cells.iter().map(compare::beside).collect();
+    stdout::print_note(&describe_expected_duration(&options));
+    let results = compare::run_comparison(&options)?;
+    let choice = Recommendation::from_cells(&results.cells, args.guarantee);
+    let predictions: Vec<_> = results.cells.iter().map(compare::compare_with_theory).collect();
     let how = format!(
         "seed {seed}; each combination of configuration and faults had {} of {} s, and all runs \
          were made in random order",
         plural(args.repetitions.into(), "run"),
         options.time_ms as f64 / 1e3,
     );
-    let report = report::Report {
-        played: &played,
-        choice: &choice,
-        beside: &beside,
-        moved: moved(&options.variants),
-        how: &how,
+    let report = report::ComparisonReport {
+        results: &results,
+        recommendation: &choice,
+        comparisons: &predictions,
+        key_movement: rebalancing_cost(&options.variants),
+        method: &how,
         out: &options.out,
     };
-    let text = report::text(&report);
+    let text = report::render_text(&report);
     std::fs::create_dir_all(&options.out)
         .with_context(|| format!("cannot create {}", options.out.display()))?;
     for (name, text) in [
         ("compare.txt", text.clone()),
-        ("compare.csv", report::csv(&report)),
-        ("compare.json", report::json(&report)),
-        ("compare.html", report::page(&report)),
+        ("compare.csv", report::render_csv(&report)),
+        ("compare.json", report::render_json(&report)),
+        ("compare.html", report::render_html(&report)),
     ] {
         let path = options.out.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
     stdout::print(&text);
-    stdout::note(&format!("report: {}", options.out.join("compare.html").display()));
-    Ok(if played.interrupted { exit::INTERRUPTED } else { exit::VALID })
+    stdout::print_note(&format!("report: {}", options.out.join("compare.html").display()));
+    Ok(if results.interrupted { exit::INTERRUPTED } else { exit::VALID })
 }
 
 /// Default duration of a run.
-const TIME_MS: u64 = 5_000;
+const DEFAULT_TIME_MS: u64 = 5_000;
 
 /// Describes the number of runs and their expected total duration.
-fn expected(options: &Options) -> String {
-    let storms = options.faults.len() + options.concurrency.len();
-    let runs = (options.variants.len() * storms) as u64 * u64::from(options.repetitions);
+fn describe_expected_duration(options: &CompareOptions) -> String {
+    let n_scenarios = options.faults.len() + options.concurrency.len();
+    let runs = (options.variants.len() * n_scenarios) as u64 * u64::from(options.repetitions);
     let time = expected_duration(runs, runs * options.time_ms);
     format!("{runs} runs, which will take about {time}; adjust with `--time` and `--repetitions`")
 }
 
 /// Pairs each configuration with each program, adding the program's name where it is needed.
-fn with_programs(variants: Vec<Variant>, programs: &[String]) -> Result<Vec<Variant>> {
-    let runs: Vec<_> = variants.iter().map(|variant| variant.words.clone()).collect();
+fn with_programs(
+    variants: Vec<SettingVariant>,
+    programs: &[String],
+) -> Result<Vec<SettingVariant>> {
+    let runs: Vec<_> = variants.iter().map(|variant| variant.args.clone()).collect();
     let mut all = Vec::new();
     for program in programs {
         let named = program.split_once('=').filter(|_| !Path::new(program).exists());
         let (name, path) = named.unwrap_or((program, program));
-        let of_runs = ProgramArgs { program: Some(path.into()) }.of_runs(&runs)?;
+        let of_runs = ProgramArgs { program: Some(path.into()) }.programs_for_runs(&runs)?;
         for (variant, path) in variants.iter().zip(of_runs) {
             let mut variant = variant.clone();
             if programs.len() > 1 || named.is_some() {
                 variant.name = format!("{}, {name}", variant.name);
             }
-            variant.words.extend(path.as_deref().map(program::word));
+            variant.args.extend(path.as_deref().map(program::program_arg));
             all.push(variant);
         }
     }
     if programs.is_empty() {
         // A configuration may name its own program.
-        ProgramArgs::default().of_runs(&runs)?;
+        ProgramArgs::default().programs_for_runs(&runs)?;
         return Ok(variants);
     }
     Ok(all)
 }
 
 /// Computes the keys moved by a membership change, for the first `quorum` configuration.
-fn moved(variants: &[Variant]) -> Option<compare::Moved> {
-    let plan = |variant: &Variant| {
-        let words = [&variant.words[..], &["--seed=1".to_owned()]].concat();
-        match of_words(&words).ok()?.system {
+fn rebalancing_cost(variants: &[SettingVariant]) -> Option<compare::KeyMovement> {
+    let plan = |variant: &SettingVariant| {
+        let run_args = [&variant.args[..], &["--seed=1".to_owned()]].concat();
+        match plan_from_args(&run_args).ok()?.system {
             SystemPlan::Quorum(settings) => Some(settings),
             _ => None,
         }
     };
-    variants.iter().find_map(plan).and_then(|it| compare::moved_keys(it.nodes, it.n))
+    variants.iter().find_map(plan).and_then(|it| compare::measure_key_movement(it.nodes, it.n))
 }
 
-fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
+fn variants_from_args(args: &CompareArgs) -> Result<Vec<SettingVariant>> {
     if !args.settings.is_empty() && args.settings != ["quorum"] {
         if args.n.is_some() || args.r.is_some() || args.w.is_some() {
             return Err(usage(
@@ -237,25 +242,26 @@ fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
                 "put these options inside a configuration, such as `\"quorum --r 1 --w 3\"`",
             ));
         }
-        let variant = |text: &String| Variant {
+        let variant = |text: &String| SettingVariant {
             name: text.clone(),
-            words: text.split_whitespace().map(str::to_owned).collect(),
+            args: text.split_whitespace().map(str::to_owned).collect(),
         };
         return Ok(args.settings.iter().map(variant).collect());
     }
     let n = args.n.unwrap_or(3);
-    let all = Range(1, n);
-    let (Range(r_from, r_to), Range(w_from, w_to)) = (args.r.unwrap_or(all), args.w.unwrap_or(all));
+    let all = QuorumSizeRange(1, n);
+    let (QuorumSizeRange(r_from, r_to), QuorumSizeRange(w_from, w_to)) =
+        (args.r.unwrap_or(all), args.w.unwrap_or(all));
     let mut variants = Vec::new();
     for (r, w) in (r_from..=r_to).flat_map(|r| (w_from..=w_to).map(move |w| (r, w))) {
         if r > n || w > n {
-            stdout::note(&format!("skipped R={r} W={w}: each key has only {n} replicas"));
+            stdout::print_note(&format!("skipped R={r} W={w}: each key has only {n} replicas"));
             continue;
         }
         for versions in &args.versions {
-            let both = [Switch::Off, Switch::On];
+            let both = [OnOff::Off, OnOff::On];
             let switches = if args.no_write_back_too { &both[..] } else { &args.write_back };
-            variants.extend(switches.iter().map(|it| quorum((n, r, w), *versions, *it)));
+            variants.extend(switches.iter().map(|it| quorum_variant((n, r, w), *versions, *it)));
         }
     }
     if variants.is_empty() {
@@ -267,23 +273,27 @@ fn variants(args: &CompareArgs) -> Result<Vec<Variant>> {
     Ok(variants)
 }
 
-fn quorum((n, r, w): (u32, u32, u32), versions: Versions, write_back: Switch) -> Variant {
+fn quorum_variant(
+    (n, r, w): (u32, u32, u32),
+    versions: VersionSchemeOption,
+    write_back: OnOff,
+) -> SettingVariant {
     // Use the default of five nodes, or more if there are more replicas.
     let numbers = [("nodes", n.max(5)), ("n", n), ("r", r), ("w", w)];
-    let mut words = vec!["quorum".to_owned()];
-    words.extend(numbers.map(|(name, value)| format!("--{name}={value}")));
+    let mut run_args = vec!["quorum".to_owned()];
+    run_args.extend(numbers.map(|(name, value)| format!("--{name}={value}")));
     let mut name = format!("N={n} R={r} W={w}");
-    if versions != Versions::Quorum {
+    if versions != VersionSchemeOption::Quorum {
         let scheme = versions.to_possible_value().map(|it| it.get_name().to_owned());
         let scheme = scheme.unwrap_or_default();
-        words.push(format!("--versions={scheme}"));
+        run_args.push(format!("--versions={scheme}"));
         name.push_str(&format!(" {scheme} versions"));
     }
-    if write_back == Switch::Off {
-        words.push("--no-write-back".into());
+    if write_back == OnOff::Off {
+        run_args.push("--no-write-back".into());
         name.push_str(" no write-back");
     }
-    Variant { name, words }
+    SettingVariant { name, args: run_args }
 }
 
 #[cfg(test)]
@@ -292,25 +302,29 @@ mod tests {
 
     #[test]
     fn a_range_has_both_its_ends() {
-        assert_eq!((range("2"), range("1..3")), (Ok(Range(2, 2)), Ok(Range(1, 3))));
+        assert_eq!(
+            (parse_range("2"), parse_range("1..3")),
+            (Ok(QuorumSizeRange(2, 2)), Ok(QuorumSizeRange(1, 3)))
+        );
         for wrong in ["", "0", "3..1", "a..b", "1..", "-1"] {
-            assert!(range(wrong).is_err(), "{wrong}");
+            assert!(parse_range(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn every_number_of_replicas_has_nodes_enough() {
         #[derive(clap::Parser)]
-        struct Program {
+        struct CompareTestCli {
             #[command(flatten)]
             args: CompareArgs,
         }
         for n in ["1", "3", "7"] {
-            let args =
-                <Program as clap::Parser>::try_parse_from(["compare", "--n", n]).unwrap().args;
-            for variant in variants(&args).unwrap() {
-                let words = [variant.words, vec!["--seed=1".into()]].concat();
-                assert!(crate::options::plan::of_words(&words).is_ok(), "{words:?}");
+            let args = <CompareTestCli as clap::Parser>::try_parse_from(["compare", "--n", n])
+                .unwrap()
+                .args;
+            for variant in variants_from_args(&args).unwrap() {
+                let run_args = [variant.args, vec!["--seed=1".into()]].concat();
+                assert!(crate::options::plan::plan_from_args(&run_args).is_ok(), "{run_args:?}");
             }
         }
     }

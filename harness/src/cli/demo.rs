@@ -11,20 +11,22 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use self::built_in::DEMOS;
-use super::check::{self, Wishes};
-use crate::campaign::gate::{Checked, Demo, Expected, Gate, Outcome, play};
+use super::check::{self, CheckOutputArgs};
+use crate::campaign::gate::{
+    DemoInfo, ExpectedVerdict, GateCheckResult, GateFile, GateOutcome, run_checks,
+};
 use crate::exit::{self, UsageError, usage};
+use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
-use crate::options::judging::JudgeArgs;
 use crate::parse::typo;
-use crate::report::hints::Done;
+use crate::report::formatting::{escape_text, plural};
+use crate::report::hints::CompletedCommand;
 use crate::report::stdout;
-use crate::report::words::{plural, shown};
-use crate::results::{self, Input, LATEST};
-use crate::seed::draw_seed;
+use crate::results::{self, CheckInput, LATEST};
+use crate::seed::random_seed;
 
 /// Name of the gate file in each demo directory.
-const GATE: &str = "gate.toml";
+const GATE_FILE: &str = "gate.toml";
 
 /// What `squall demo` takes.
 #[derive(Debug, clap::Args)]
@@ -48,75 +50,78 @@ pub(super) struct DemoArgs {
 }
 
 /// Lists the demos, or runs one. Returns 0 if the bug was found in the affected release only.
-pub(super) fn demo(args: &DemoArgs) -> Result<u8> {
+pub(super) fn run_demo(args: &DemoArgs) -> Result<u8> {
     let Some(named) = &args.name else {
-        stdout::print(&list());
+        stdout::print(&list_demos());
         return Ok(exit::VALID);
     };
     let stem = named.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let out = args.out.clone().unwrap_or_else(|| format!("results/demo-{stem}").into());
     let out = std::path::absolute(out).context("cannot determine the current directory")?;
-    let folder = match built_in::files(named) {
+    let dir = match built_in::demo_files(named) {
         Some(files) => {
-            write(files, &out)?;
+            write_demo_files(files, &out)?;
             out.clone()
         }
         None if named.is_dir() => {
             std::path::absolute(named).context("cannot resolve the demo directory")?
         }
-        None => return Err(unknown(named)),
+        None => return Err(unknown_demo_error(named)),
     };
     // The checks refer to files by paths relative to the demo directory.
-    std::env::set_current_dir(&folder)
-        .with_context(|| format!("cannot change to the directory {}", folder.display()))?;
-    let text = Gate::text(Path::new(GATE)).map_err(|error| {
+    std::env::set_current_dir(&dir)
+        .with_context(|| format!("cannot change to the directory {}", dir.display()))?;
+    let text = GateFile::read_source(Path::new(GATE_FILE)).map_err(|error| {
         usage(
-            format!("{}: `{GATE}`: {error}", folder.display()),
+            format!("{}: `{GATE_FILE}`: {error}", dir.display()),
             "a demo directory must contain a `gate.toml` file; see docs/demos.md",
         )
     })?;
-    let mut gate = Gate::from_toml(&text)
-        .map_err(|error| usage(format!("{GATE}: {error}"), "see docs/demos.md"))?;
+    let mut gate = GateFile::from_toml(&text)
+        .map_err(|error| usage(format!("{GATE_FILE}: {error}"), "see docs/demos.md"))?;
     let Some(demo) = gate.demo.clone() else {
         return Err(usage(
-            format!("{GATE}: the `[demo]` table, which describes the demo, is missing"),
+            format!("{GATE_FILE}: the `[demo]` table, which describes the demo, is missing"),
             format!(
-                "add the table (see docs/demos.md), or run the checks with `squall gate {GATE}`"
+                "add the table (see docs/demos.md), or run the checks with `squall gate {GATE_FILE}`"
             ),
         ));
     };
-    stdout::print(&format!("{}\n", shown(&demo.about)));
+    stdout::print(&format!("{}\n", escape_text(&demo.about)));
     if args.recorded {
-        return judge_recorded(&demo, None);
+        return check_recorded_history(&demo, None);
     }
-    let (mut refusal, n_checks) = (None, gate.checks.len());
-    gate.checks.retain(|check| match check.fetch() {
+    let (mut fetch_error, n_checks) = (None, gate.checks.len());
+    gate.checks.retain(|check| match check.fetch_releases() {
         Ok(()) => true,
         // The bug cannot be reproduced without the affected release.
-        Err(error) if check.expect == Expected::Invalid => {
-            refusal.get_or_insert(error);
+        Err(error) if check.expect == ExpectedVerdict::Invalid => {
+            fetch_error.get_or_insert(error);
             false
         }
         Err(error) => {
-            stdout::note(&format!("skipped the check {}: {error:#}", shown(&check.name)));
+            stdout::print_note(&format!(
+                "skipped the check {}: {error:#}",
+                escape_text(&check.name)
+            ));
             false
         }
     });
-    match refusal {
-        Some(error) => judge_recorded(&demo, Some(error)),
+    match fetch_error {
+        Some(error) => check_recorded_history(&demo, Some(error)),
         None => {
-            let code = play_it(&gate, &demo, args.seed, &out)?;
+            let code = run_demo_checks(&gate, &demo, args.seed, &out)?;
             // Finding the bug proves little if the check of the fixed release was skipped.
-            let is_whole = gate.checks.len() == n_checks;
-            Ok(if code == exit::VALID && !is_whole { exit::UNKNOWN } else { code })
+            let ran_all_checks = gate.checks.len() == n_checks;
+            Ok(if code == exit::VALID && !ran_all_checks { exit::UNKNOWN } else { code })
         }
     }
 }
 
-fn list() -> String {
+fn list_demos() -> String {
     let width = DEMOS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
     let lines = DEMOS.iter().map(|(name, files)| {
-        let demo = built_in::gate(files).demo.expect("each of them says what it shows");
+        let demo = built_in::parse_gate(files).demo.expect("each of them says what it shows");
         let indent = " ".repeat(width);
         format!(
             "{name:<width$}  {}\n{indent}  takes about {}; source: {}\n",
@@ -126,14 +131,14 @@ fn list() -> String {
     format!("{}\nto run a demo: `squall demo {}`\n", lines.collect::<String>(), DEMOS[0].0)
 }
 
-fn unknown(named: &Path) -> anyhow::Error {
+fn unknown_demo_error(named: &Path) -> anyhow::Error {
     let message =
         format!("unknown demo `{}`: it is neither built in nor a directory", named.display());
     let names = DEMOS.iter().map(|(name, _)| *name);
-    usage(typo::suggested(&message, names), "run `squall demo` to list the demos")
+    usage(typo::with_suggestion(&message, names), "run `squall demo` to list the demos")
 }
 
-fn write(files: &[built_in::File], out: &Path) -> Result<()> {
+fn write_demo_files(files: &[built_in::DemoFile], out: &Path) -> Result<()> {
     let written = std::fs::create_dir_all(out).and_then(|()| {
         files.iter().try_for_each(|(name, text)| std::fs::write(out.join(name), text))
     });
@@ -147,7 +152,7 @@ fn write(files: &[built_in::File], out: &Path) -> Result<()> {
 
 /// Checks the history recorded when the bug was found. `why` is the error that prevented a live
 /// run.
-fn judge_recorded(demo: &Demo, why: Option<anyhow::Error>) -> Result<u8> {
+fn check_recorded_history(demo: &DemoInfo, why: Option<anyhow::Error>) -> Result<u8> {
     let Some(history) = &demo.recorded else {
         let why = why.unwrap_or_else(|| usage("this demo has no recorded history", ""));
         return Err(why);
@@ -155,20 +160,20 @@ fn judge_recorded(demo: &Demo, why: Option<anyhow::Error>) -> Result<u8> {
     if let Some(why) = &why {
         let hint = why.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();
         let hint = if hint.is_empty() { String::new() } else { format!("\n  {hint}") };
-        stdout::note(&format!("{why:#}{hint}"));
+        stdout::print_note(&format!("{why:#}{hint}"));
     }
-    stdout::note(
+    stdout::print_note(
         "not starting a cluster: checking the history that was recorded when the bug was found",
     );
-    let code = check::judge_and_print(
-        &Input::File(history.clone()),
+    let code = check::check_and_print(
+        &CheckInput::File(history.clone()),
         history,
         &HistoryArgs::default(),
-        &JudgeArgs::default(),
-        &Wishes::default(),
-        Done::Check { numbers: false },
+        &CheckerArgs::default(),
+        &CheckOutputArgs::default(),
+        CompletedCommand::Check { numbers: false },
     )?;
-    stdout::print(&format!("\n{}", told(demo)));
+    stdout::print(&format!("\n{}", explain_bug(demo)));
     Ok(match code {
         exit::INVALID => exit::VALID,
         // If the recorded history has no violation, the demo is broken.
@@ -178,40 +183,44 @@ fn judge_recorded(demo: &Demo, why: Option<anyhow::Error>) -> Result<u8> {
 }
 
 /// Explains what the finding means and where the bug was published.
-fn told(demo: &Demo) -> String {
-    let meaning = demo.meaning.as_ref().map(|it| format!("{}\n", shown(it))).unwrap_or_default();
-    format!("{meaning}published: {}\n", shown(&demo.source))
+fn explain_bug(demo: &DemoInfo) -> String {
+    let meaning =
+        demo.meaning.as_ref().map(|it| format!("{}\n", escape_text(it))).unwrap_or_default();
+    format!("{meaning}published: {}\n", escape_text(&demo.source))
 }
 
-fn play_it(gate: &Gate, demo: &Demo, seed: Option<u64>, out: &Path) -> Result<u8> {
-    let seed = seed.map_or_else(draw_seed, Ok)?;
-    stdout::note(&format!("seed {seed}; this demo takes about {}", shown(&demo.takes)));
-    let (checks, interrupted) = play(gate, seed, out)?;
-    for (place, check) in checks.iter().enumerate() {
-        stdout::print(&format!("\n{}\n", told_check(check, &out.join((place + 1).to_string()))));
+fn run_demo_checks(gate: &GateFile, demo: &DemoInfo, seed: Option<u64>, out: &Path) -> Result<u8> {
+    let seed = seed.map_or_else(random_seed, Ok)?;
+    stdout::print_note(&format!("seed {seed}; this demo takes about {}", escape_text(&demo.takes)));
+    let (checks, interrupted) = run_checks(gate, seed, out)?;
+    for (index, check) in checks.iter().enumerate() {
+        stdout::print(&format!(
+            "\n{}\n",
+            describe_check(check, &out.join((index + 1).to_string()))
+        ));
     }
-    stdout::print(&format!("\n{}", told(demo)));
+    stdout::print(&format!("\n{}", explain_bug(demo)));
     let worst = checks.iter().map(|check| check.outcome).max();
     Ok(match worst {
         _ if interrupted => exit::INTERRUPTED,
-        Some(Outcome::Failed) => exit::INVALID,
-        Some(Outcome::Passed) => exit::VALID,
-        Some(Outcome::Unknown) | None => exit::UNKNOWN,
+        Some(GateOutcome::Failed) => exit::INVALID,
+        Some(GateOutcome::Passed) => exit::VALID,
+        Some(GateOutcome::Unknown) | None => exit::UNKNOWN,
     })
 }
 
 /// Describes the violation that a check found, with its witness, or why it found none.
-fn told_check(check: &Checked, out: &Path) -> String {
-    let name = shown(&check.name);
+fn describe_check(check: &GateCheckResult, out: &Path) -> String {
+    let name = escape_text(&check.name);
     let found = check.runs.iter().position(|run| run.violated == Some(true));
     let Some(found) = found else {
-        let reasons: Vec<String> = check.reasons.iter().map(|reason| shown(reason)).collect();
+        let reasons: Vec<String> = check.reasons.iter().map(|reason| escape_text(reason)).collect();
         return format!("{name}: {}", reasons.join("; "));
     };
     let runs = plural(found as u64 + 1, "run");
     let folder = out.join(format!("{}-new", found + 1));
     let run = results::open(Path::new(LATEST), &folder);
-    let run = run.ok().and_then(|input| input.folder().cloned());
+    let run = run.ok().and_then(|input| input.run_dir().cloned());
     let Some(run) = run else { return format!("{name}: found in {runs}") };
     let text = std::fs::read_to_string(run.root().join("report.txt")).unwrap_or_default();
     let verdict = text.lines().skip_while(|line| !line.starts_with("INVALID"));

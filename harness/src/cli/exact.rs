@@ -9,22 +9,22 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 use squall_checker::verdict::Verdict;
 
+use crate::checking;
 use crate::codec;
-use crate::exact::{self, Interrupted, Orders, Recording};
+use crate::exact::{self, ExactRecording, GuestJob, VmInterrupted};
 use crate::exit::{self, UsageError, usage};
-use crate::judging;
-use crate::options::plan::read;
+use crate::options::plan::read_plan;
 use crate::options::program;
 use crate::plan::{Injection, Plan, node_names};
+use crate::report::formatting::escape_text;
 use crate::report::stdout;
-use crate::report::words::shown;
-use crate::results::left::Left;
-use crate::results::{RunFolder, results_error, stored};
-use crate::systems::program::{PROGRAM_FORMAT, Program};
+use crate::results::saved_verdict::SavedVerdict;
+use crate::results::{RunDirectory, results_error_to_anyhow, versioned_json};
+use crate::systems::program::{PROGRAM_FORMAT, TestedProgram};
 
 /// Default operations per second. The emulated machine is about twenty times slower than a real
 /// one.
-const RATE: u32 = 100;
+const DEFAULT_RATE: u32 = 100;
 
 /// Parses a time as the report prints it: `12.4s`, `12.4` or `900ms`.
 pub(super) fn parse_moment_ms(text: &str) -> Result<u64, String> {
@@ -42,26 +42,26 @@ pub(super) fn parse_moment_ms(text: &str) -> Result<u64, String> {
 const NODES_MAX: u32 = 9;
 
 /// The plan and options of a run to record.
-pub(super) struct Wish<'a> {
+pub(super) struct RecordRequest<'a> {
     pub(super) plan: Plan,
     /// The program under test, if the user named one.
-    pub(super) program: Option<Program>,
+    pub(super) program: Option<TestedProgram>,
     /// The faults that the user requested, if the plan was generated from them.
     pub(super) faults: Option<&'a str>,
     pub(super) out: &'a Path,
 }
 
 /// Records a run in the emulated machine and checks its history.
-pub(super) fn run(wish: Wish<'_>) -> Result<u8> {
-    stdout::note(&format!("seed {}", wish.plan.seed));
-    let seed = wish.plan.seed;
-    record(wish, seed)?.map_or(Ok(exit::INTERRUPTED), super::run::judge)
+pub(super) fn record_and_check(request: RecordRequest<'_>) -> Result<u8> {
+    stdout::print_note(&format!("seed {}", request.plan.seed));
+    let seed = request.plan.seed;
+    record(request, seed)?.map_or(Ok(exit::INTERRUPTED), super::run::check_run)
 }
 
 /// Records one execution of a plan, or returns `None` if the user interrupted it. A different
 /// `seed` gives a different execution of the same plan.
-fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
-    let Wish { mut plan, program, faults, out } = wish;
+fn record(request: RecordRequest<'_>, seed: u64) -> Result<Option<RunDirectory>> {
+    let RecordRequest { mut plan, program, faults, out } = request;
     let nodes = plan.system.nodes() + plan.spares;
     if nodes > NODES_MAX {
         return Err(usage(
@@ -72,82 +72,84 @@ fn record(wish: Wish<'_>, seed: u64) -> Result<Option<RunFolder>> {
         ));
     }
     if plan.workload.options().rate == squall_workloads::Options::default().rate {
-        plan.workload.set_rate(RATE);
+        plan.workload.set_rate(DEFAULT_RATE);
     }
     // Resolve the image here, since the emulated machine has no container engine.
-    let usual = || plan.system.has_image().then(|| Program::usual(&plan.system));
-    let program = program.map(Ok).or_else(usual).transpose()?;
-    let image = exact::image(&plan, program.as_ref())?;
-    let asked = faults.map(|faults| format!("--asked={faults}"));
-    let named = program.as_ref().map(|program| program::word(&program.path));
-    let words = ["run", "--plan=-", "--only-record", "--out=results"].map(str::to_owned);
-    let orders = Orders {
-        words: words.into_iter().chain(asked).chain(named).collect(),
+    let default_program =
+        || plan.system.has_image().then(|| TestedProgram::default_for(&plan.system));
+    let program = program.map(Ok).or_else(default_program).transpose()?;
+    let image = exact::build_initramfs(&plan, program.as_ref())?;
+    let faults_arg = faults.map(|faults| format!("--asked={faults}"));
+    let program_arg = program.as_ref().map(|program| program::program_arg(&program.path));
+    let args = ["run", "--plan=-", "--only-record", "--out=results"].map(str::to_owned);
+    let orders = GuestJob {
+        words: args.into_iter().chain(faults_arg).chain(program_arg).collect(),
         plan: plan.to_json(),
         path: std::env::var("PATH").unwrap_or_default(),
         seed,
     };
-    let folder = RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
-    let recorded = exact::record(image, &orders, &folder, out);
-    let Some(folder) = whole(folder, recorded)? else { return Ok(None) };
-    if let Some(program) = program.or_else(|| Program::usual(&plan.system).ok()) {
-        stored::write(&folder.program(), PROGRAM_FORMAT, &program)
-            .with_context(|| format!("cannot write {}", folder.program().display()))?;
+    let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
+        .map_err(results_error_to_anyhow)?;
+    let recorded = exact::record(image, &orders, &dir, out);
+    let Some(dir) = keep_if_complete(dir, recorded)? else { return Ok(None) };
+    if let Some(program) = program.or_else(|| TestedProgram::default_for(&plan.system).ok()) {
+        versioned_json::write(&dir.program(), PROGRAM_FORMAT, &program)
+            .with_context(|| format!("cannot write {}", dir.program().display()))?;
     }
-    Ok(Some(folder))
+    Ok(Some(dir))
 }
 
 /// Returns the directory of a complete recording and discards an incomplete one. Returns `None` if
 /// the user interrupted it.
-fn whole(folder: RunFolder, recorded: Result<()>) -> Result<Option<RunFolder>> {
+fn keep_if_complete(dir: RunDirectory, recorded: Result<()>) -> Result<Option<RunDirectory>> {
     if let Err(error) = recorded {
-        folder.discard();
-        if error.is::<Interrupted>() {
-            stdout::note(
+        dir.discard();
+        if error.is::<VmInterrupted>() {
+            stdout::print_note(
                 "interrupted: the incomplete recording cannot be replayed and was discarded",
             );
             return Ok(None);
         }
         return Err(error);
     }
-    if !folder.history().is_file() {
-        let said = exact::said(&folder);
-        folder.discard();
-        anyhow::bail!("the run inside the emulated machine produced no history: {}", said.trim());
+    if !dir.history().is_file() {
+        let output = exact::guest_output(&dir);
+        dir.discard();
+        anyhow::bail!("the run inside the emulated machine produced no history: {}", output.trim());
     }
-    Ok(Some(folder))
+    Ok(Some(dir))
 }
 
 /// Replays a recording `runs` times, verifies that the files are byte-identical, and checks the
 /// history.
-pub(super) fn play(
-    folder: RunFolder,
-    recording: &Recording,
+pub(super) fn replay_recording(
+    dir: RunDirectory,
+    recording: &ExactRecording,
     out: &Path,
     runs: u32,
     at_ms: Option<u64>,
 ) -> Result<u8> {
-    stdout::note(&recording.describe());
-    let at_ms = at_ms.map(|at_ms| on_its_clock(&folder, at_ms)).transpose()?;
+    stdout::print_note(&recording.describe());
+    let at_ms = at_ms.map(|at_ms| machine_time_ms(&dir, at_ms)).transpose()?;
     for number in 1..=runs {
-        let played = match exact::play(recording, &folder, out, at_ms) {
-            Err(error) if error.is::<Interrupted>() => return Ok(exit::INTERRUPTED),
-            played => played?,
+        let replay = match exact::replay(recording, &dir, out, at_ms) {
+            Err(error) if error.is::<VmInterrupted>() => return Ok(exit::INTERRUPTED),
+            replay => replay?,
         };
-        if !played.other.is_empty() {
+        if !replay.differing.is_empty() {
             anyhow::bail!(
                 "the replay diverged: {} of {} files differ from the recording: {}",
-                played.other.len(),
-                played.files,
-                played.other.join(", ")
+                replay.differing.len(),
+                replay.n_files,
+                replay.differing.join(", ")
             );
         }
         if runs > 1 {
-            stdout::note(&format!("replay {number} of {runs}: identical to the recording"));
+            stdout::print_note(&format!("replay {number} of {runs}: identical to the recording"));
         }
     }
     let files = recording.files.len();
-    let code = super::run::judge(folder)?;
+    let code = super::run::check_run(dir)?;
     let times = if runs > 1 { format!(" {runs} times") } else { String::new() };
     stdout::print(&format!(
         "replayed{times}: all {files} files are byte-identical to the recording\n"
@@ -156,8 +158,8 @@ pub(super) fn play(
 }
 
 /// Converts a time from the report to the clock of the emulated machine.
-fn on_its_clock(folder: &RunFolder, at_ms: u64) -> Result<u64> {
-    let path = folder.history();
+fn machine_time_ms(dir: &RunDirectory, at_ms: u64) -> Result<u64> {
+    let path = dir.history();
     let file = File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let mut line = String::new();
     BufReader::new(file)
@@ -171,73 +173,73 @@ fn on_its_clock(folder: &RunFolder, at_ms: u64) -> Result<u64> {
 
 /// Records and checks `count` alternative continuations of a recorded run from `at_ms`. Returns the
 /// exit code of the worst verdict.
-pub(super) fn branches(
-    run: &RunFolder,
-    recording: &Recording,
+pub(super) fn run_branches(
+    run: &RunDirectory,
+    recording: &ExactRecording,
     out: &Path,
     at_ms: u64,
     count: u32,
 ) -> Result<u8> {
-    let clock_ms = on_its_clock(run, at_ms)?;
-    let plan = read(&run.plan())?;
-    let mut broken = 0;
+    let clock_ms = machine_time_ms(run, at_ms)?;
+    let plan = read_plan(&run.plan())?;
+    let mut n_invalid = 0;
     let mut worst = Verdict::Valid;
     for number in 1..=count {
-        let folder =
-            RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
-        let recorded = exact::branch(recording, run, out, clock_ms, number, &folder);
-        let Some(folder) = whole(folder, recorded)? else { return Ok(exit::INTERRUPTED) };
-        if let Some(program) = Program::in_folder(run) {
-            stored::write(&folder.program(), PROGRAM_FORMAT, &program)
-                .with_context(|| format!("cannot write {}", folder.program().display()))?;
+        let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
+            .map_err(results_error_to_anyhow)?;
+        let recorded = exact::record_branch(recording, run, out, clock_ms, number, &dir);
+        let Some(dir) = keep_if_complete(dir, recorded)? else { return Ok(exit::INTERRUPTED) };
+        if let Some(program) = TestedProgram::from_run_directory(run) {
+            versioned_json::write(&dir.program(), PROGRAM_FORMAT, &program)
+                .with_context(|| format!("cannot write {}", dir.program().display()))?;
         }
-        judging::judge(&folder)?;
-        let left = Left::in_folder(&folder).context("cannot read the verdict")?;
-        let rules: Vec<&str> = left.violations().map(|finding| &*finding.rule).collect();
-        broken += u32::from(!rules.is_empty());
-        worst = Verdict::merge([worst, left.verdict]);
+        checking::check_and_store(&dir)?;
+        let stored = SavedVerdict::from_run_dir(&dir).context("cannot read the verdict")?;
+        let rules: Vec<&str> = stored.violations().map(|finding| &*finding.rule).collect();
+        n_invalid += u32::from(!rules.is_empty());
+        worst = Verdict::merge([worst, stored.verdict]);
         stdout::print(&format!(
             "branch {number}: {} {}  {}\n",
-            left.verdict,
+            stored.verdict,
             rules.join(", "),
-            folder.typed().display()
+            dir.display_path().display()
         ));
     }
-    stdout::print(&format!("{broken} of {count} branches had a violation\n"));
-    Ok(exit::of_verdict(worst, false))
+    stdout::print(&format!("{n_invalid} of {count} branches had a violation\n"));
+    Ok(exit::code_for_verdict(worst, false))
 }
 
 /// Pauses a recorded run at `at_ms`, so that a debugger can attach on `port`.
-pub(super) fn hold(
-    run: &RunFolder,
-    recording: &Recording,
+pub(super) fn hold_for_debugger(
+    run: &RunDirectory,
+    recording: &ExactRecording,
     out: &Path,
     at_ms: u64,
     port: u16,
 ) -> Result<u8> {
-    match exact::hold(recording, run, out, on_its_clock(run, at_ms)?, port) {
-        Err(error) if !error.is::<Interrupted>() => Err(error),
+    match exact::debug_at(recording, run, out, machine_time_ms(run, at_ms)?, port) {
+        Err(error) if !error.is::<VmInterrupted>() => Err(error),
         _ => Ok(exit::VALID),
     }
 }
 
 /// Number of lines printed from the end of each node's log.
-const LINES: usize = 5;
+const LOG_TAIL_LINES: usize = 5;
 
 /// Extracts the nodes' files as of `at_ms` into the run directory, and lists them with the end of
 /// each log.
-pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
-    let Some(recording) = Recording::of(run)? else {
+pub(super) fn show_files_at(run: &RunDirectory, out: &Path, at_ms: u64) -> Result<u8> {
+    let Some(recording) = ExactRecording::load(run)? else {
         return Err(usage(
             "`--at` requires a run that was recorded with `--exact`",
             "record the run with `squall replay RUN --exact`",
         ));
     };
-    let files = match exact::look(&recording, run, out, on_its_clock(run, at_ms)?) {
-        Err(error) if error.is::<Interrupted>() => return Ok(exit::INTERRUPTED),
+    let files = match exact::collect_files_at(&recording, run, out, machine_time_ms(run, at_ms)?) {
+        Err(error) if error.is::<VmInterrupted>() => return Ok(exit::INTERRUPTED),
         files => files?,
     };
-    let to = run.exact().join(format!("at-{at_ms}ms"));
+    let to = run.recording_dir().join(format!("at-{at_ms}ms"));
     let mut text = String::new();
     for (name, bytes) in files {
         let Ok(name) = name.strip_prefix("run/nodes") else { continue };
@@ -250,39 +252,53 @@ pub(super) fn show(run: &RunFolder, out: &Path, at_ms: u64) -> Result<u8> {
         if name.ends_with("log.txt") {
             let log = String::from_utf8_lossy(&bytes);
             let lines: Vec<&str> = log.lines().collect();
-            for line in &lines[lines.len().saturating_sub(LINES)..] {
-                text.push_str(&format!("              {}\n", shown(line)));
+            for line in &lines[lines.len().saturating_sub(LOG_TAIL_LINES)..] {
+                text.push_str(&format!("              {}\n", escape_text(line)));
             }
         }
     }
-    stdout::print(&format!("{text}these files were saved in {}\n", run.as_typed(&to).display()));
+    stdout::print(&format!(
+        "{text}these files were saved in {}\n",
+        run.display_path_of(&to).display()
+    ));
     Ok(exit::VALID)
 }
 
 /// Records a plan with successive seeds until a run violates `target_rule`, or any rule if that is
 /// `None`. From the second attempt on, a node is repeatedly paused for a few milliseconds, since
 /// many violations need an interleaving that a single CPU rarely produces.
-pub(super) fn until_fail(wish: Wish<'_>, wanted: Option<&str>, most: u32) -> Result<u8> {
+pub(super) fn record_until_violation(
+    request: RecordRequest<'_>,
+    target_rule: Option<&str>,
+    max_attempts: u32,
+) -> Result<u8> {
     let began = Instant::now();
-    for number in 0..most {
-        let mut plan = wish.plan.clone();
+    for number in 0..max_attempts {
+        let mut plan = request.plan.clone();
         if number > 0 {
-            plan.schedule.push(stutter(&plan, number)?);
+            plan.schedule.push(stutter_fault(&plan, number)?);
         }
-        let next = Wish { plan, program: wish.program.clone(), ..wish };
-        let seed = wish.plan.seed.wrapping_add(number.into());
-        let Some(folder) = record(next, seed)? else { return Ok(exit::INTERRUPTED) };
-        judging::judge(&folder)?;
-        let left = Left::in_folder(&folder);
-        let rules: Vec<String> =
-            left.iter().flat_map(Left::violations).map(|finding| finding.rule.clone()).collect();
-        let is_hit = wanted.map_or(!rules.is_empty(), |wanted| rules.iter().any(|it| it == wanted));
+        let next = RecordRequest { plan, program: request.program.clone(), ..request };
+        let seed = request.plan.seed.wrapping_add(number.into());
+        let Some(dir) = record(next, seed)? else { return Ok(exit::INTERRUPTED) };
+        checking::check_and_store(&dir)?;
+        let stored = SavedVerdict::from_run_dir(&dir);
+        let rules: Vec<String> = stored
+            .iter()
+            .flat_map(SavedVerdict::violations)
+            .map(|finding| finding.rule.clone())
+            .collect();
+        let is_hit = target_rule
+            .map_or(!rules.is_empty(), |target_rule| rules.iter().any(|it| it == target_rule));
         let seen = if rules.is_empty() { "no violation".into() } else { rules.join(", ") };
         let took_s = began.elapsed().as_secs();
-        stdout::note(&format!("attempt {} of {most}: {seen}, after {took_s} s", number + 1));
+        stdout::print_note(&format!(
+            "attempt {} of {max_attempts}: {seen}, after {took_s} s",
+            number + 1
+        ));
         if is_hit {
-            let run = folder.typed();
-            let code = super::run::judge(folder)?;
+            let run = dir.display_path();
+            let code = super::run::check_run(dir)?;
             stdout::print(&format!(
                 "reproduced the violation in attempt {}, after {took_s} s; replay it \
                  deterministically with `squall replay {} --exact`\n",
@@ -292,18 +308,18 @@ pub(super) fn until_fail(wish: Wish<'_>, wanted: Option<&str>, most: u32) -> Res
             return Ok(code);
         }
     }
-    stdout::print(&format!("the violation was not reproduced in {most} attempts\n"));
+    stdout::print(&format!("the violation was not reproduced in {max_attempts} attempts\n"));
     Ok(exit::UNKNOWN)
 }
 
 /// Returns a fault that repeatedly pauses one node during the whole fault phase. The node and the
 /// rhythm vary with `attempt`.
-fn stutter(plan: &Plan, number: u32) -> Result<Injection> {
+fn stutter_fault(plan: &Plan, attempt: u32) -> Result<Injection> {
     let mut nodes = node_names(plan.system.nodes());
-    let place = number as usize % nodes.len();
-    nodes.rotate_left(place);
+    let index = attempt as usize % nodes.len();
+    nodes.rotate_left(index);
     let target = json!({ "any": { "order": nodes } });
-    let (stop_ms, run_ms) = (3 << (number % 4), 20 + 15 * (number % 5));
+    let (stop_ms, run_ms) = (3 << (attempt % 4), 20 + 15 * (attempt % 5));
     let timing = &plan.timing;
     let id = plan.schedule.iter().map(|injection| injection.id + 1).max().unwrap_or_default();
     let injection = json!({
@@ -317,8 +333,8 @@ fn stutter(plan: &Plan, number: u32) -> Result<Injection> {
 }
 
 /// Describes for `squall doctor` whether exact replay is available.
-pub(super) fn ready() -> String {
-    match exact::ready() {
+pub(super) fn describe_availability() -> String {
+    match exact::check_prerequisites() {
         Ok(with) => format!("\nexact replay (`--exact`): available, with {with}\n"),
         Err(error) => {
             let hint = error.downcast_ref::<UsageError>().map(UsageError::hint).unwrap_or_default();

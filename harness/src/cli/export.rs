@@ -10,10 +10,10 @@ use squall_checker::formats::export::{ExportOptions, write_edn};
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 use squall_checker::history::operation::Operation;
-use squall_checker::history::parts::parts;
+use squall_checker::history::parts::workload_parts;
 
 use crate::exit::{self, usage};
-use crate::options::history_file::{self, HistoryArgs, MeaningArgs, edn_value};
+use crate::options::history_file::{self, HistoryArgs, InterpretationArgs, parse_edn_value};
 use crate::report::stdout;
 
 /// What `squall export` takes.
@@ -29,11 +29,11 @@ pub(super) struct ExportArgs {
 
     /// Output format
     #[arg(long, value_name = "FORMAT", value_enum, default_value = "edn")]
-    format: Target,
+    format: ExportFormat,
 
     /// EDN value to export in place of nil for a register that was never written. Use it for
     /// Knossos, which does not check reads that return nil
-    #[arg(long, value_name = "VALUE", value_parser = edn_value)]
+    #[arg(long, value_name = "VALUE", value_parser = parse_edn_value)]
     absent: Option<EdnValue>,
 
     /// Workload to export, if the run had several [default: all for sqh, the first for edn]
@@ -41,11 +41,11 @@ pub(super) struct ExportArgs {
     workload: Option<String>,
 
     #[command(flatten)]
-    meaning: MeaningArgs,
+    meaning: InterpretationArgs,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum Target {
+enum ExportFormat {
     /// Jepsen's EDN, for Knossos and Elle
     Edn,
     /// Squall's binary format, which loads faster than text
@@ -53,24 +53,24 @@ enum Target {
 }
 
 /// Writes the history to stdout in the requested format.
-pub(super) fn export(args: &ExportArgs) -> Result<u8> {
-    let input = history_file::open(&args.input, &args.out)?;
-    let reading = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
-    let history = history_file::read(&input.history(), &reading)?;
-    history_file::refuse_unportable(&history, "an export")?;
+pub(super) fn run_export(args: &ExportArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.input, &args.out)?;
+    let history_args = HistoryArgs { meaning: args.meaning.clone(), ..HistoryArgs::default() };
+    let history = history_file::read_history(&input.history(), &history_args)?;
+    history_file::require_portable(&history, "an export")?;
     let names: Vec<String> =
         history.extra_field_names().map(|it| format!("`{}`", it.escape_debug())).collect();
     if !names.is_empty() {
-        stdout::note(&format!(
+        stdout::print_note(&format!(
             "these fields of the history are not exported: {}",
             names.join(", ")
         ));
     }
-    let history = chosen(history, args)?;
+    let history = select_workload(history, args)?;
     let options = ExportOptions { absent: args.absent.clone() };
     let mut out = BufWriter::new(std::io::stdout().lock());
     let written = match args.format {
-        Target::Edn if mixes_transactions(&history) => {
+        ExportFormat::Edn if mixes_transactions(&history) => {
             return Err(usage(
                 "this history mixes transactions and single-key operations, which the EDN format \
                  cannot distinguish",
@@ -78,8 +78,8 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
                  operations",
             ));
         }
-        Target::Edn => write_edn(&history, &options, &mut out),
-        Target::Sqh => write_binary(&history, &mut out),
+        ExportFormat::Edn => write_edn(&history, &options, &mut out),
+        ExportFormat::Sqh => write_binary(&history, &mut out),
     };
     match written.and_then(|()| out.flush()) {
         // A reader that closes the pipe early, such as `head`, is not an error.
@@ -89,8 +89,8 @@ pub(super) fn export(args: &ExportArgs) -> Result<u8> {
 }
 
 /// Selects the workload to export. EDN gets a single one, since its readers use one model per file.
-fn chosen(history: History, args: &ExportArgs) -> Result<History> {
-    let parts = history.header.as_ref().and_then(parts).unwrap_or_default();
+fn select_workload(history: History, args: &ExportArgs) -> Result<History> {
+    let parts = history.header.as_ref().and_then(workload_parts).unwrap_or_default();
     let names: Vec<&str> = parts.iter().map(|part| part.workload.as_str()).collect();
     let part = match (&args.workload, args.format) {
         (Some(name), _) => parts.iter().find(|part| part.workload == *name).ok_or_else(|| {
@@ -101,24 +101,25 @@ fn chosen(history: History, args: &ExportArgs) -> Result<History> {
             };
             usage(format!("--workload {name}: no such workload; this history has {has}"), "")
         })?,
-        (None, Target::Edn) if parts.len() > 1 => {
+        (None, ExportFormat::Edn) if parts.len() > 1 => {
             let (first, others) = (names[0], names[1..].join(", "));
-            stdout::note(&format!(
+            stdout::print_note(&format!(
                 "exporting only the workload {first}; use `--workload` to select another: {others}"
             ));
             &parts[0]
         }
         (None, _) => return Ok(history),
     };
-    Ok(History { marks: history.marks.clone(), ..part.of(&history) })
+    Ok(History { marks: history.marks.clone(), ..part.extract_history(&history) })
 }
 
 /// Returns whether `history` has both transactions and single-key operations. EDN writes their
 /// values as lists and tuples, and a reader picks one interpretation for the whole history.
 fn mixes_transactions(history: &History) -> bool {
     let is_transaction = |operation: &Operation| history.function(operation) == "txn";
-    let of_a_key = |operation: &Operation| operation.key.is_some() && !is_transaction(operation);
+    let is_single_key =
+        |operation: &Operation| operation.key.is_some() && !is_transaction(operation);
     history.functions.find("txn").is_some()
-        && history.operations.iter().any(of_a_key)
+        && history.operations.iter().any(is_single_key)
         && history.operations.iter().any(is_transaction)
 }

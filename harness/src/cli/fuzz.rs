@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::campaign::fuzz::{self, Judged, Options, Share, Tuning};
+use crate::campaign::fuzz::{self, CampaignResult, CampaignShard, FuzzOptions, FuzzTuning};
 use crate::campaign::fuzz::{page as fuzz_page, report};
-use crate::campaign::nights::Memory;
+use crate::campaign::trends::PriorFailures;
 use crate::codec;
 use crate::exit::{self, usage};
-use crate::options::judging::parse_bytes;
+use crate::options::checking::parse_bytes;
 use crate::options::plan::is_cluster_file;
 use crate::options::program::{self, ProgramArgs};
 use crate::parse::database;
 use crate::parse::duration::parse_time_ms;
-use crate::report::hints::pasted;
+use crate::report::formatting::{escape_text, wrap_text};
+use crate::report::hints::shell_quote_path;
 use crate::report::stdout;
-use crate::report::words::{shown, wrapped};
-use crate::seed::draw_seed;
+use crate::seed::random_seed;
 use crate::systems::SYSTEMS;
 
 /// What `squall fuzz` takes.
@@ -104,84 +104,91 @@ pub(super) struct MergeArgs {
 
 /// Runs a campaign and returns the exit code of its verdict. A shard returns 0 once it is complete,
 /// whatever it found.
-pub(super) fn fuzz(args: &FuzzArgs) -> Result<u8> {
-    let seed = args.seed.map_or_else(draw_seed, Ok)?;
-    stdout::note(&format!("seed {seed}"));
-    let share = args.shard.as_deref().map(|text| share(text, env)).transpose()?;
-    let usual = || args.runs.is_none().then_some(Duration::from_secs(3_600));
+pub(super) fn run_fuzz(args: &FuzzArgs) -> Result<u8> {
+    let seed = args.seed.map_or_else(random_seed, Ok)?;
+    stdout::print_note(&format!("seed {seed}"));
+    let shard = args.shard.as_deref().map(|text| parse_shard(text, non_empty_env)).transpose()?;
+    let default_budget = || args.runs.is_none().then_some(Duration::from_secs(3_600));
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let name = match share {
-        Some(Share { index, of }) => format!("results/fuzz-{seed}-shard-{index}-of-{of}"),
+    let name = match shard {
+        Some(CampaignShard { index, of: n_shards }) => {
+            format!("results/fuzz-{seed}-shard-{index}-of-{n_shards}")
+        }
         None => format!("results/fuzz-{seed}"),
     };
-    let systems = systems(&args.systems, args.program.program.is_some())?;
-    let options = Options {
-        with: with(&systems, args)?,
+    let systems = resolve_systems(&args.systems, args.program.program.is_some())?;
+    let options = FuzzOptions {
+        with: extra_run_args(&systems, args)?,
         systems,
-        budget: args.budget.map(Duration::from_millis).or_else(usual),
+        budget: args.budget.map(Duration::from_millis).or_else(default_budget),
         runs: args.runs,
         jobs: args.jobs.map_or(cores, usize::from),
         seed,
-        share: share.unwrap_or(Share::ALL),
+        share: shard.unwrap_or(CampaignShard::ALL),
         out: args.out.clone().unwrap_or_else(|| name.into()),
     };
-    let mut tuning = Tuning::default();
+    let mut tuning = FuzzTuning::default();
     (tuning.simulated, tuning.guided) = (args.sim, args.guided);
     (tuning.corpus, tuning.keep_bytes) = (args.corpus.clone(), args.keep);
-    let mut played = fuzz::play_tuned(&options, &tuning)?;
-    if share.is_some() {
-        stdout::print(&report::of_shard(&played.judged, &options.out));
-        return Ok(if played.interrupted { exit::INTERRUPTED } else { exit::VALID });
+    let mut campaign = fuzz::run_campaign_tuned(&options, &tuning)?;
+    if shard.is_some() {
+        stdout::print(&report::render_shard_summary(&campaign.result, &options.out));
+        return Ok(if campaign.interrupted { exit::INTERRUPTED } else { exit::VALID });
     }
-    let mut has_nights = false;
-    if let Some(memory) = Memory::of(std::slice::from_ref(&options.out), None) {
-        has_nights = memory.has_nights;
-        played.judged = played.judged.with_news(|name| memory.knows(name));
+    let mut has_earlier_campaigns = false;
+    if let Some(prior) = PriorFailures::load(std::slice::from_ref(&options.out), None) {
+        has_earlier_campaigns = prior.has_earlier_campaigns;
+        campaign.result = campaign.result.with_new_failures_marked(|name| prior.contains(name));
     }
-    tell(&played.judged, Some(&options.out))?;
-    if let Some(nights) = options.out.parent().filter(|_| has_nights) {
-        let nights = if nights.as_os_str().is_empty() { Path::new(".") } else { nights };
-        let command = format!("`squall report {}`", pasted(nights));
-        stdout::print(&wrapped(
+    publish_result(&campaign.result, Some(&options.out))?;
+    if let Some(archive_dir) = options.out.parent().filter(|_| has_earlier_campaigns) {
+        let archive_dir =
+            if archive_dir.as_os_str().is_empty() { Path::new(".") } else { archive_dir };
+        let command = format!("`squall report {}`", shell_quote_path(archive_dir));
+        stdout::print(&wrap_text(
             &format!("to see when each failure first appeared: {command}"),
             "",
             "  ",
         ));
     }
-    Ok(exit::of_verdict(played.judged.verdict, played.interrupted))
+    Ok(exit::code_for_verdict(campaign.result.verdict, campaign.interrupted))
 }
 
 /// Combines the shards of a campaign into one verdict.
-pub(super) fn merge(args: &MergeArgs) -> Result<u8> {
-    let (nights, lines) = fuzz::read_all(&args.folders)?;
-    let judged = Judged::of(&nights, (lines.records.values(), lines.batches.values()), args.expect);
+pub(super) fn run_merge(args: &MergeArgs) -> Result<u8> {
+    let (manifests, lines) = fuzz::read_shards(&args.folders)?;
+    let result = CampaignResult::from_records(
+        &manifests,
+        (lines.records.values(), lines.batches.values()),
+        args.expect,
+    );
     let shrinks: Vec<_> = lines.shrinks.values().cloned().collect();
-    let judged = judged
-        .with_shrinks(&shrinks, nights.iter().all(|night| night.complete))
-        .with_known(lines.known, lines.records.values())
-        .with_damaged(&lines.damaged)
-        .with_sentences();
-    let judged = match Memory::of(&args.folders, args.out.as_deref()) {
-        Some(memory) => judged.with_news(|name| memory.knows(name)),
-        None => judged,
+    let result = result
+        .with_shrinks(&shrinks, manifests.iter().all(|manifest| manifest.complete))
+        .with_known_failures(lines.known, lines.records.values())
+        .with_damaged_lines(&lines.damaged)
+        .with_summaries();
+    let result = match PriorFailures::load(&args.folders, args.out.as_deref()) {
+        Some(prior) => result.with_new_failures_marked(|name| prior.contains(name)),
+        None => result,
     };
-    tell(&judged, args.out.as_deref())?;
-    Ok(exit::of_verdict(judged.verdict, false))
+    publish_result(&result, args.out.as_deref())?;
+    Ok(exit::code_for_verdict(result.verdict, false))
 }
 
 /// Prints a campaign's result, writes the summary files to `out`, and reports to GitHub Actions if
 /// running there.
-fn tell(judged: &Judged, out: Option<&Path>) -> Result<()> {
-    let markdown = report::markdown(judged);
+fn publish_result(result: &CampaignResult, out: Option<&Path>) -> Result<()> {
+    let markdown = report::render_markdown(result);
     if let Some(out) = out {
         std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
-        let json = codec::pretty(judged);
+        let json = codec::to_pretty_json(result);
         let files = [
-            ("summary.txt", anstream::adapter::strip_str(&report::text(judged)).to_string()),
+            ("summary.txt", anstream::adapter::strip_str(&report::render_text(result)).to_string()),
             ("summary.md", markdown.clone()),
             ("summary.json", json + "\n"),
-            ("junit.xml", report::junit(judged)?),
-            ("fuzz.html", fuzz_page::html(judged, out)),
+            ("junit.xml", report::render_junit(result)?),
+            ("fuzz.html", fuzz_page::render_html(result, out)),
         ];
         for (name, text) in files {
             let path = out.join(name);
@@ -193,17 +200,17 @@ fn tell(judged: &Judged, out: Option<&Path>) -> Result<()> {
         let file = std::fs::OpenOptions::new().create(true).append(true).open(&summary);
         let written = file.and_then(|mut file| file.write_all(markdown.as_bytes()));
         if let Err(error) = written {
-            stdout::note(&format!("cannot write the GitHub Actions step summary: {error}"));
+            stdout::print_note(&format!("cannot write the GitHub Actions step summary: {error}"));
         }
     }
-    if env("GITHUB_ACTIONS").is_some() {
-        stdout::print(&report::annotations(judged));
+    if non_empty_env("GITHUB_ACTIONS").is_some() {
+        stdout::print(&report::render_github_annotations(result));
     }
-    stdout::print(&report::text(judged));
+    stdout::print(&report::render_text(result));
     if let Some(out) = out {
         stdout::print(&format!(
             "report: {}\n",
-            shown(&out.join("fuzz.html").display().to_string())
+            escape_text(&out.join("fuzz.html").display().to_string())
         ));
     }
     Ok(())
@@ -217,21 +224,21 @@ fn parse_size(text: &str) -> Result<u64, String> {
 
 /// Returns the extra arguments for every run, including the program under test, which must suit all
 /// systems.
-fn with(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
-    let names_program = |word: &String| word.split('=').next() == Some("--program");
-    let mut with = args.with.clone();
-    if args.program.program.is_some() || with.iter().any(names_program) {
+fn extra_run_args(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
+    let names_program = |arg: &String| arg.split('=').next() == Some("--program");
+    let mut extra = args.with.clone();
+    if args.program.program.is_some() || extra.iter().any(names_program) {
         let mut program = None;
         for system in systems {
-            let words = std::iter::once(system).chain(&args.with).cloned().collect();
-            program = args.program.of_runs(&[words])?.pop().flatten();
+            let run_args = std::iter::once(system).chain(&args.with).cloned().collect();
+            program = args.program.programs_for_runs(&[run_args])?.pop().flatten();
         }
-        with.extend(program.as_deref().map(program::word));
+        extra.extend(program.as_deref().map(program::program_arg));
     }
-    Ok(with)
+    Ok(extra)
 }
 
-fn systems(named: &[String], has_program: bool) -> Result<Vec<String>> {
+fn resolve_systems(named: &[String], has_program: bool) -> Result<Vec<String>> {
     if named.is_empty() {
         return Ok(["quorum", "raft"].map(str::to_owned).to_vec());
     }
@@ -239,7 +246,7 @@ fn systems(named: &[String], has_program: bool) -> Result<Vec<String>> {
         let known: Vec<&str> = SYSTEMS.iter().map(|system| system.name).collect();
         let Some(system) = SYSTEMS.iter().find(|system| system.name == name) else {
             let message = format!("unknown system `{name}`; choose one of {}", known.join(", "));
-            return Err(usage(message, database::hint(name)));
+            return Err(usage(message, database::unknown_system_hint(name)));
         };
         if !has_program {
             (system.available)().map_err(|why| usage(why, ""))?;
@@ -248,12 +255,12 @@ fn systems(named: &[String], has_program: bool) -> Result<Vec<String>> {
     Ok(named.to_vec())
 }
 
-fn env(name: &str) -> Option<String> {
+fn non_empty_env(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Parses `--shard`, which is either like `2/8` or `auto` to read the scheduler's environment.
-fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
+fn parse_shard(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<CampaignShard> {
     // For each scheduler: the index variable, the count variable and the index of the first
     // machine.
     const SCHEDULERS: [(&str, &str, u32); 3] = [
@@ -261,24 +268,25 @@ fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
         ("JOB_COMPLETION_INDEX", "SQUALL_SHARDS", 0),
         ("SLURM_ARRAY_TASK_ID", "SLURM_ARRAY_TASK_COUNT", 0),
     ];
-    let parse = |index: &str, of: &str, first: u32| -> Option<Share> {
-        let (index, of) = (index.parse::<u32>().ok()?.checked_sub(first)?, of.parse().ok()?);
-        (index < of).then_some(Share { index, of })
+    let parse = |index: &str, n_shards: &str, first: u32| -> Option<CampaignShard> {
+        let (index, n_shards) =
+            (index.parse::<u32>().ok()?.checked_sub(first)?, n_shards.parse().ok()?);
+        (index < n_shards).then_some(CampaignShard { index, of: n_shards })
     };
     if text != "auto" {
-        let share = text.split_once('/').and_then(|(index, of)| parse(index, of, 0));
-        return share.ok_or_else(|| {
+        let shard = text.split_once('/').and_then(|(index, n_shards)| parse(index, n_shards, 0));
+        return shard.ok_or_else(|| {
             usage(format!("--shard {text}: expected INDEX/COUNT with INDEX starting at 0, such as 0/4 to 3/4"), "")
         });
     }
     for (index_name, count_name, first) in SCHEDULERS {
         let Some(index) = env(index_name) else { continue };
         if index_name.starts_with("SLURM") {
-            return slurm_share(env);
+            return slurm_shard(env);
         }
         let count = env(count_name);
-        let share = count.as_deref().and_then(|count| parse(&index, count, first));
-        return share.ok_or_else(|| {
+        let shard = count.as_deref().and_then(|count| parse(&index, count, first));
+        return shard.ok_or_else(|| {
             usage(
                 format!(
                     "--shard auto: {index_name} is {index}, but {count_name} is missing, invalid \
@@ -297,20 +305,21 @@ fn share(text: &str, env: impl Fn(&str) -> Option<String>) -> Result<Share> {
 
 /// Derives the shard from a Slurm job array, which may start anywhere and have a step:
 /// `--array=1-7:2` has the tasks 1, 3, 5 and 7 (<https://slurm.schedmd.com/job_array.html>).
-fn slurm_share(env: impl Fn(&str) -> Option<String>) -> Result<Share> {
+fn slurm_shard(env: impl Fn(&str) -> Option<String>) -> Result<CampaignShard> {
     let number = |name: &str| env(&format!("SLURM_ARRAY_TASK_{name}"))?.parse::<u32>().ok();
     let part = || {
-        let (task, of) = (number("ID")?, number("COUNT")?);
+        let (task, n_shards) = (number("ID")?, number("COUNT")?);
         let (first, step) = (number("MIN").unwrap_or(0), number("STEP").unwrap_or(1));
         // For a list such as `1,2,7`, a task's position cannot be derived from the environment.
         let is_range = match number("MAX") {
-            Some(last) => last.checked_sub(first)?.checked_div(step)? == of.checked_sub(1)?,
+            Some(last) => last.checked_sub(first)?.checked_div(step)? == n_shards.checked_sub(1)?,
             None => true,
         };
         let after = task.checked_sub(first)?;
         let index = after.checked_div(step)?;
         let is_in_step = index * step == after;
-        (is_range && is_in_step && index < of).then_some(Share { index, of })
+        (is_range && is_in_step && index < n_shards)
+            .then_some(CampaignShard { index, of: n_shards })
     };
     part().ok_or_else(|| {
         usage(
@@ -327,36 +336,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_is_said_or_taken_from_the_scheduler() {
-        let of = |text: &str, env: &[(&str, &str)]| {
-            share(text, |name| {
+    fn a_shard_is_explicit_or_read_from_the_scheduler() {
+        let parse = |text: &str, env: &[(&str, &str)]| {
+            parse_shard(text, |name| {
                 env.iter().find(|(known, _)| *known == name).map(|(_, value)| value.to_string())
             })
             .map_err(|error| format!("{error:#}"))
         };
-        assert_eq!(of("2/8", &[]), Ok(Share { index: 2, of: 8 }));
+        assert_eq!(parse("2/8", &[]), Ok(CampaignShard { index: 2, of: 8 }));
         for wrong in ["8/8", "1", "a/b", "-1/4", "0/0"] {
-            assert!(of(wrong, &[]).unwrap_err().contains("INDEX/COUNT"), "{wrong}");
+            assert!(parse(wrong, &[]).unwrap_err().contains("INDEX/COUNT"), "{wrong}");
         }
         // GitLab counts from 1.
         let gitlab = [("CI_NODE_INDEX", "1"), ("CI_NODE_TOTAL", "4")];
-        assert_eq!(of("auto", &gitlab), Ok(Share { index: 0, of: 4 }));
+        assert_eq!(parse("auto", &gitlab), Ok(CampaignShard { index: 0, of: 4 }));
         let kubernetes = [("JOB_COMPLETION_INDEX", "3"), ("SQUALL_SHARDS", "4")];
-        assert_eq!(of("auto", &kubernetes), Ok(Share { index: 3, of: 4 }));
-        assert!(of("auto", &kubernetes[..1]).unwrap_err().contains("SQUALL_SHARDS"));
-        assert!(of("auto", &[]).unwrap_err().contains("none of"));
+        assert_eq!(parse("auto", &kubernetes), Ok(CampaignShard { index: 3, of: 4 }));
+        assert!(parse("auto", &kubernetes[..1]).unwrap_err().contains("SQUALL_SHARDS"));
+        assert!(parse("auto", &[]).unwrap_err().contains("none of"));
     }
 
     #[test]
     fn an_array_of_slurm_may_begin_anywhere_and_has_no_gaps() {
-        let of = |task: u32, [count, min, max, step]: [u32; 4]| {
+        let parse = |task: u32, [count, min, max, step]: [u32; 4]| {
             let names = ["ID", "COUNT", "MIN", "MAX", "STEP"];
-            let share = share("auto", |name| {
+            let shard = parse_shard("auto", |name| {
                 let name = name.strip_prefix("SLURM_ARRAY_TASK_")?;
                 let at = names.iter().position(|known| *known == name)?;
                 Some([task, count, min, max, step][at].to_string())
             });
-            share.map(|share| (share.index, share.of)).map_err(|error| format!("{error:#}"))
+            shard.map(|shard| (shard.index, shard.of)).map_err(|error| format!("{error:#}"))
         };
         // `--array=0-3`, `1-4`, `1-7:2` and `1-8:2`.
         for (array, tasks) in [
@@ -366,10 +375,10 @@ mod tests {
             ([4, 1, 8, 2], [1, 3, 5, 7]),
         ] {
             for (index, task) in (0..).zip(tasks) {
-                assert_eq!(of(task, array), Ok((index, 4)), "task {task} of {array:?}");
+                assert_eq!(parse(task, array), Ok((index, 4)), "task {task} of {array:?}");
             }
         }
-        assert_eq!(of(9, [1, 9, 9, 1]), Ok((0, 1)));
+        assert_eq!(parse(9, [1, 9, 9, 1]), Ok((0, 1)));
         // Every task of `--array=1,2,7`, and values that Slurm never sets.
         for (task, array) in [
             (1, [3, 1, 7, 1]),
@@ -379,7 +388,7 @@ mod tests {
             (0, [0, 0, 0, 0]),
         ] {
             assert!(
-                of(task, array).unwrap_err().contains("not a regular range"),
+                parse(task, array).unwrap_err().contains("not a regular range"),
                 "task {task} of {array:?}"
             );
         }

@@ -1,6 +1,6 @@
 //! Implements `squall init`, which writes a starter cluster file and the files that it needs.
 
-mod of_image;
+mod from_image;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -21,8 +21,8 @@ pub(super) struct InitArgs {
     /// Template to start from (listed below), or a container image to write a cluster file for. An
     /// image is a name such as `mystore:dev`, or a file written by `docker save` [default: an
     /// example store with a deliberate bug, which `squall run` then finds]
-    #[arg(value_name = "KIND", value_parser = KindParser)]
-    kind: Option<Kind>,
+    #[arg(value_name = "KIND", value_parser = InitSourceParser)]
+    kind: Option<InitSource>,
 
     /// Directory to write the files to
     #[arg(long, value_name = "DIR", default_value = ".")]
@@ -31,43 +31,45 @@ pub(super) struct InitArgs {
 
 /// The starting point for a new cluster file: a template or a container image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Kind {
-    Template(Template),
+enum InitSource {
+    Template(ClusterTemplate),
     Image(String),
 }
 
 /// Parses a template name or an image name.
 #[derive(Clone)]
-struct KindParser;
+struct InitSourceParser;
 
-impl TypedValueParser for KindParser {
-    type Value = Kind;
+impl TypedValueParser for InitSourceParser {
+    type Value = InitSource;
 
     fn parse_ref(
         &self,
         command: &clap::Command,
         argument: Option<&clap::Arg>,
         word: &OsStr,
-    ) -> Result<Kind, clap::Error> {
-        let template = EnumValueParser::<Template>::new().parse_ref(command, argument, word);
+    ) -> Result<InitSource, clap::Error> {
+        let template = EnumValueParser::<ClusterTemplate>::new().parse_ref(command, argument, word);
         match (template, word.to_str()) {
-            (Ok(template), _) => Ok(Kind::Template(template)),
+            (Ok(template), _) => Ok(InitSource::Template(template)),
             // An image name has a tag, and an image file has an extension or a directory.
             (Err(_), Some(word)) if word.contains([':', '.', '/']) || Path::new(word).exists() => {
-                Ok(Kind::Image(word.to_owned()))
+                Ok(InitSource::Image(word.to_owned()))
             }
             (Err(error), _) => Err(error),
         }
     }
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
-        Some(Box::new(Template::value_variants().iter().filter_map(ValueEnum::to_possible_value)))
+        Some(Box::new(
+            ClusterTemplate::value_variants().iter().filter_map(ValueEnum::to_possible_value),
+        ))
     }
 }
 
 /// Which files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Template {
+enum ClusterTemplate {
     /// etcd
     Etcd,
     /// Redis with replicas
@@ -105,7 +107,7 @@ enum Template {
 }
 
 /// The name and contents of an embedded template file.
-type File = (&'static str, &'static str);
+type TemplateFile = (&'static str, &'static str);
 
 macro_rules! file {
     ($name:literal) => {
@@ -114,7 +116,7 @@ macro_rules! file {
 }
 
 /// The example store without a bug.
-const STORE: File = file!("store.py");
+const STORE: TemplateFile = file!("store.py");
 
 /// The NATS cluster file without its `disclaims` line, and with the disclaimed faults enabled.
 static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
@@ -125,7 +127,7 @@ static NATS_POWER: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// Returns the files of a template, with the cluster file first.
-fn files(template: Option<Template>) -> Vec<File> {
+fn template_files(template: Option<ClusterTemplate>) -> Vec<TemplateFile> {
     match template {
         None => {
             vec![
@@ -133,50 +135,60 @@ fn files(template: Option<Template>) -> Vec<File> {
                 ("store.py", include_str!("../systems/templates/broken-store.py")),
             ]
         }
-        Some(Template::Etcd) => vec![file!("etcd.toml"), file!("etcd-client.py")],
-        Some(Template::Redis) => vec![file!("redis.toml"), file!("redis-client.py")],
-        Some(Template::Sentinel) => vec![file!("sentinel.toml"), file!("redis-client.py")],
-        Some(Template::Postgres) => vec![file!("postgres.toml"), file!("postgres-client.py")],
-        Some(Template::Standby) => vec![file!("standby.toml"), file!("postgres-client.py")],
-        Some(Template::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
-        Some(Template::Zookeeper) => vec![file!("zookeeper.toml"), file!("zookeeper-client.py")],
-        Some(Template::Nats) => vec![file!("nats.toml"), file!("nats-client.py")],
-        Some(Template::NatsPower) => {
+        Some(ClusterTemplate::Etcd) => vec![file!("etcd.toml"), file!("etcd-client.py")],
+        Some(ClusterTemplate::Redis) => vec![file!("redis.toml"), file!("redis-client.py")],
+        Some(ClusterTemplate::Sentinel) => vec![file!("sentinel.toml"), file!("redis-client.py")],
+        Some(ClusterTemplate::Postgres) => {
+            vec![file!("postgres.toml"), file!("postgres-client.py")]
+        }
+        Some(ClusterTemplate::Standby) => vec![file!("standby.toml"), file!("postgres-client.py")],
+        Some(ClusterTemplate::Galera) => vec![file!("galera.toml"), file!("galera-client.py")],
+        Some(ClusterTemplate::Zookeeper) => {
+            vec![file!("zookeeper.toml"), file!("zookeeper-client.py")]
+        }
+        Some(ClusterTemplate::Nats) => vec![file!("nats.toml"), file!("nats-client.py")],
+        Some(ClusterTemplate::NatsPower) => {
             vec![("nats-power.toml", &NATS_POWER), file!("nats-client.py")]
         }
-        Some(Template::Mongodb) => vec![file!("mongodb.toml"), file!("mongodb-client.py")],
-        Some(Template::Rabbitmq) => vec![file!("rabbitmq.toml"), file!("rabbitmq-client.py")],
-        Some(Template::Grpc) => {
+        Some(ClusterTemplate::Mongodb) => vec![file!("mongodb.toml"), file!("mongodb-client.py")],
+        Some(ClusterTemplate::Rabbitmq) => {
+            vec![file!("rabbitmq.toml"), file!("rabbitmq-client.py")]
+        }
+        Some(ClusterTemplate::Grpc) => {
             vec![file!("grpc.toml"), file!("grpc-store.py"), file!("grpc-client.py")]
         }
-        Some(Template::TwoPhase) => {
+        Some(ClusterTemplate::TwoPhase) => {
             vec![file!("two-phase.toml"), file!("two-phase.py"), file!("two-phase-client.py")]
         }
-        Some(Template::Maelstrom) => vec![file!("maelstrom.toml"), file!("node.py")],
-        Some(Template::Http) => vec![file!("http.toml"), STORE],
-        Some(Template::Python) => vec![file!("python.toml"), file!("client.py"), STORE],
-        Some(Template::Sh) => vec![file!("sh.toml"), file!("client.sh"), STORE],
+        Some(ClusterTemplate::Maelstrom) => vec![file!("maelstrom.toml"), file!("node.py")],
+        Some(ClusterTemplate::Http) => vec![file!("http.toml"), STORE],
+        Some(ClusterTemplate::Python) => vec![file!("python.toml"), file!("client.py"), STORE],
+        Some(ClusterTemplate::Sh) => vec![file!("sh.toml"), file!("client.sh"), STORE],
     }
 }
 
 /// Writes the starter files. Fails if one already exists with different contents.
-pub(super) fn init(args: &InitArgs) -> Result<u8> {
+pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
     let template = match &args.kind {
-        Some(Kind::Image(image)) => {
-            let (name, text) = of_image::cluster_file(image, &args.out)?;
-            return write_all(args, None, &[(&name, &text)]);
+        Some(InitSource::Image(image)) => {
+            let (name, text) = from_image::generate_cluster_file(image, &args.out)?;
+            return write_files(args, None, &[(&name, &text)]);
         }
-        Some(Kind::Template(template)) => Some(*template),
+        Some(InitSource::Template(template)) => Some(*template),
         None => None,
     };
-    write_all(args, template, &files(template))
+    write_files(args, template, &template_files(template))
 }
 
-fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]) -> Result<u8> {
+fn write_files(
+    args: &InitArgs,
+    template: Option<ClusterTemplate>,
+    files: &[(&str, &str)],
+) -> Result<u8> {
     let path = |name: &str| args.out.join(name);
     // An identical file, perhaps from another template, is no conflict.
     let differs = |(name, text): &&(&str, &str)| {
-        fs::read(path(name)).is_ok_and(|held| held != text.as_bytes())
+        fs::read(path(name)).is_ok_and(|existing| existing != text.as_bytes())
     };
     if let Some((name, _)) = files.iter().find(differs) {
         return Err(usage(
@@ -184,9 +196,9 @@ fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]
             "choose another directory with `--out DIR`",
         ));
     }
-    fs::create_dir_all(&args.out).map_err(|error| cannot_write(&args.out, &error))?;
+    fs::create_dir_all(&args.out).map_err(|error| write_error(&args.out, &error))?;
     for (name, text) in files {
-        write(&path(name), text)?;
+        write_if_missing(&path(name), text)?;
     }
     let names: Vec<String> =
         files.iter().map(|(name, _)| path(name).display().to_string()).collect();
@@ -199,16 +211,16 @@ fn write_all(args: &InitArgs, template: Option<Template>, files: &[(&str, &str)]
     Ok(exit::VALID)
 }
 
-fn write(path: &Path, text: &str) -> Result<()> {
+fn write_if_missing(path: &Path, text: &str) -> Result<()> {
     let made = fs::File::options().write(true).create_new(true).open(path);
     let written = match made {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => return Ok(()),
         made => made.and_then(|mut file| file.write_all(text.as_bytes())),
     };
-    written.map_err(|error| cannot_write(path, &error))
+    written.map_err(|error| write_error(path, &error))
 }
 
-fn cannot_write(path: &Path, error: &std::io::Error) -> anyhow::Error {
+fn write_error(path: &Path, error: &std::io::Error) -> anyhow::Error {
     usage(
         format!("cannot write {}: {error}", path.display()),
         "choose another directory with `--out DIR`",
@@ -218,25 +230,26 @@ fn cannot_write(path: &Path, error: &std::io::Error) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systems::cluster_file::Settings;
+    use crate::systems::cluster_file::ClusterFileSettings;
 
     #[test]
     fn every_template_is_a_cluster_file_with_all_that_it_names() {
-        let templates = Template::value_variants().iter().copied().map(Some).chain([None]);
+        let templates = ClusterTemplate::value_variants().iter().copied().map(Some).chain([None]);
         for template in templates {
             let folder = tempfile::tempdir().unwrap();
-            let args = InitArgs { kind: template.map(Kind::Template), out: folder.path().into() };
-            assert_eq!(init(&args).unwrap(), exit::VALID, "{template:?}");
-            let (name, text) = files(template)[0];
+            let args =
+                InitArgs { kind: template.map(InitSource::Template), out: folder.path().into() };
+            assert_eq!(run_init(&args).unwrap(), exit::VALID, "{template:?}");
+            let (name, text) = template_files(template)[0];
             let path = folder.path().join(name);
-            let settings = Settings::read(&path, text, 3).expect("it can be read");
-            for (file, _) in &files(template)[1..] {
+            let settings = ClusterFileSettings::read(&path, text, 3).expect("it can be read");
+            for (file, _) in &template_files(template)[1..] {
                 let is_named = settings.programs.keys().any(|path| path.ends_with(file));
                 assert!(is_named, "{name} does not use {file}");
             }
-            assert_eq!(init(&args).unwrap(), exit::VALID, "what is the same may stay");
+            assert_eq!(run_init(&args).unwrap(), exit::VALID, "what is the same may stay");
             fs::write(&path, "mine").unwrap();
-            assert!(init(&args).unwrap_err().to_string().contains("will not be overwritten"));
+            assert!(run_init(&args).unwrap_err().to_string().contains("will not be overwritten"));
             assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
         }
     }

@@ -14,48 +14,48 @@ use anyhow::Result;
 
 use crate::exit;
 use crate::memory;
-use crate::supervise::Signals;
+use crate::supervise::SignalReceiver;
 
 /// The flags shared between the checker and the signal thread.
 #[derive(Debug, Default)]
-struct State {
-    judging: AtomicBool,
-    asked: AtomicBool,
+struct InterruptState {
+    is_checking: AtomicBool,
+    stop_requested: AtomicBool,
 }
 
-impl State {
+impl InterruptState {
     /// Records one signal, and returns whether the program must exit.
-    fn take(&self) -> bool {
-        !self.judging.load(Ordering::SeqCst) || self.asked.swap(true, Ordering::SeqCst)
+    fn record_signal(&self) -> bool {
+        !self.is_checking.load(Ordering::SeqCst) || self.stop_requested.swap(true, Ordering::SeqCst)
     }
 }
 
 /// Handles Ctrl-C and termination signals during a check.
-pub(super) struct Interrupt {
-    state: Arc<State>,
+pub(super) struct InterruptHandler {
+    state: Arc<InterruptState>,
     /// The signal listener, until the signal thread takes it.
-    signals: Mutex<Option<Signals>>,
+    signals: Mutex<Option<SignalReceiver>>,
     started: Once,
 }
 
-impl Interrupt {
+impl InterruptHandler {
     /// Takes over signal handling. Call this before spawning any thread.
-    pub(super) fn watch() -> Result<Interrupt> {
-        let signals = Mutex::new(Some(Signals::take()?));
-        Ok(Interrupt { state: Arc::default(), signals, started: Once::new() })
+    pub(super) fn install() -> Result<InterruptHandler> {
+        let signals = Mutex::new(Some(SignalReceiver::install()?));
+        Ok(InterruptHandler { state: Arc::default(), signals, started: Once::new() })
     }
 
     /// Starts the signal thread and the memory watchdog, unless they are already running.
     pub(super) fn start(&self) {
         self.started.call_once(|| {
             // Even a short history can make the search use a lot of memory.
-            memory::watch_limit();
+            memory::watch_cgroup_limit();
             let signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner).take();
             let Some(signals) = signals else { return };
             let watched = self.state.clone();
             let watch = move || {
                 while let Ok(count) = signals.wait() {
-                    if (0..count).any(|_| watched.take()) {
+                    if (0..count).any(|_| watched.record_signal()) {
                         process::exit(exit::INTERRUPTED.into());
                     }
                 }
@@ -68,22 +68,22 @@ impl Interrupt {
 
     /// Runs `check`, which a first signal stops early. It must poll
     /// [`InterruptHandler::poll_stop`].
-    pub(super) fn during<R>(&self, judge: impl FnOnce() -> R) -> R {
-        self.state.judging.store(true, Ordering::SeqCst);
-        let judged = judge();
-        self.state.judging.store(false, Ordering::SeqCst);
-        judged
+    pub(super) fn run_interruptible<R>(&self, check: impl FnOnce() -> R) -> R {
+        self.state.is_checking.store(true, Ordering::SeqCst);
+        let result = check();
+        self.state.is_checking.store(false, Ordering::SeqCst);
+        result
     }
 
     /// Returns whether the user asked to stop the check. Starts the signal thread on first use.
-    pub(super) fn asked(&self) -> bool {
+    pub(super) fn poll_stop(&self) -> bool {
         self.start();
-        self.was_asked()
+        self.was_stop_requested()
     }
 
     /// Returns whether the user asked to stop the check, without starting the signal thread.
-    pub(super) fn was_asked(&self) -> bool {
-        self.state.asked.load(Ordering::Relaxed)
+    pub(super) fn was_stop_requested(&self) -> bool {
+        self.state.stop_requested.load(Ordering::Relaxed)
     }
 }
 
@@ -92,20 +92,20 @@ mod tests {
     use super::*;
 
     /// Creates a handler that receives no real signals.
-    fn interrupt() -> Interrupt {
-        Interrupt { state: Arc::default(), signals: Mutex::default(), started: Once::new() }
+    fn test_handler() -> InterruptHandler {
+        InterruptHandler { state: Arc::default(), signals: Mutex::default(), started: Once::new() }
     }
 
     #[test]
-    fn the_first_ends_the_judging_and_any_other_the_program() {
-        let interrupt = interrupt();
-        interrupt.during(|| {
-            assert!(!interrupt.asked());
-            assert!(!interrupt.state.take());
-            assert!(interrupt.asked());
-            assert!(interrupt.state.take());
+    fn the_first_signal_stops_the_check_and_any_other_exits() {
+        let interrupt = test_handler();
+        interrupt.run_interruptible(|| {
+            assert!(!interrupt.poll_stop());
+            assert!(!interrupt.state.record_signal());
+            assert!(interrupt.poll_stop());
+            assert!(interrupt.state.record_signal());
         });
-        assert!(interrupt.state.take());
-        assert!(self::interrupt().state.take(), "nothing is judged yet");
+        assert!(interrupt.state.record_signal());
+        assert!(self::test_handler().state.record_signal(), "nothing is judged yet");
     }
 }

@@ -7,17 +7,17 @@ use anyhow::{Context, Result, bail};
 
 use crate::exit;
 use crate::report::stdout;
-use crate::systems::wire::{Reply, Request, Sibling, ask};
+use crate::systems::wire::{WireReply, WireRequest, WireSibling, request_once};
 
 /// What to ask whom.
 #[derive(Debug, clap::Args)]
 pub(super) struct KvArgs {
     #[command(subcommand)]
-    question: Question,
+    question: KvCommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Question {
+enum KvCommand {
     /// Print the value of a key, or nothing if the key has no value
     ///
     /// Concurrent values are printed one per line, each with its version.
@@ -25,7 +25,7 @@ enum Question {
         /// Key to read
         key: String,
         #[command(flatten)]
-        whom: Whom,
+        whom: KvTargetArgs,
     },
     /// Write a value to a key
     Put {
@@ -34,24 +34,24 @@ enum Question {
         /// Value to write
         value: String,
         #[command(flatten)]
-        whom: Whom,
+        whom: KvTargetArgs,
     },
     /// Delete a key
     Delete {
         /// Key to delete
         key: String,
         #[command(flatten)]
-        whom: Whom,
+        whom: KvTargetArgs,
     },
     /// Print the node's status as JSON
     Status {
         #[command(flatten)]
-        whom: Whom,
+        whom: KvTargetArgs,
     },
 }
 
 #[derive(Debug, clap::Args)]
-struct Whom {
+struct KvTargetArgs {
     /// Address of the node
     #[arg(long, value_name = "HOST:PORT")]
     node: String,
@@ -62,43 +62,45 @@ struct Whom {
 
 /// Sends the request and prints the response. Returns 1 if it failed, or 2 if its outcome is
 /// unknown.
-pub(super) fn talk(args: &KvArgs) -> Result<u8> {
-    let (request, whom) = match &args.question {
-        Question::Get { key, whom } => (Request::Get { key }, whom),
-        Question::Put { key, value, whom } => (Request::Put { key, value }, whom),
-        Question::Delete { key, whom } => (Request::Delete { key }, whom),
-        Question::Status { whom } => (Request::Status {}, whom),
+pub(super) fn run_kv(args: &KvArgs) -> Result<u8> {
+    let (request, target) = match &args.question {
+        KvCommand::Get { key, whom: target } => (WireRequest::Get { key }, target),
+        KvCommand::Put { key, value, whom: target } => (WireRequest::Put { key, value }, target),
+        KvCommand::Delete { key, whom: target } => (WireRequest::Delete { key }, target),
+        KvCommand::Status { whom: target } => (WireRequest::Status {}, target),
     };
-    let address = resolve(&whom.node)?;
+    let address = resolve_address(&target.node)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
     let reply = runtime
-        .block_on(ask(address, &request, Duration::from_millis(whom.timeout_ms)))
+        .block_on(request_once(address, &request, Duration::from_millis(target.timeout_ms)))
         .with_context(|| format!("cannot query the node at {address}"))?;
     match reply {
-        Reply::Value { value: Some(value), .. } => stdout::print_foreign(&value),
-        Reply::Value { value: None, version } if version.is_null() => {
-            stdout::note("the key was never written")
+        WireReply::Value { value: Some(value), .. } => stdout::print_untrusted(&value),
+        WireReply::Value { value: None, version } if version.is_null() => {
+            stdout::print_note("the key was never written")
         }
-        Reply::Value { value: None, .. } => stdout::note("the key was deleted"),
-        Reply::Siblings { values } if values.is_empty() => {
-            stdout::note("the key was never written")
+        WireReply::Value { value: None, .. } => stdout::print_note("the key was deleted"),
+        WireReply::Siblings { values } if values.is_empty() => {
+            stdout::print_note("the key was never written")
         }
-        Reply::Siblings { values } => values.iter().for_each(print_sibling),
-        Reply::Stored { version } => stdout::print(&format!("stored as version {version}\n")),
-        Reply::Status(fields) => stdout::print(&format!("{}\n", serde_json::Value::Object(fields))),
-        Reply::Failed(note) => {
-            stdout::error(&anyhow::anyhow!(
+        WireReply::Siblings { values } => values.iter().for_each(print_sibling),
+        WireReply::Stored { version } => stdout::print(&format!("stored as version {version}\n")),
+        WireReply::Status(fields) => {
+            stdout::print(&format!("{}\n", serde_json::Value::Object(fields)))
+        }
+        WireReply::Failed(note) => {
+            stdout::print_error(&anyhow::anyhow!(
                 "the operation failed and had no effect: {}: {}",
                 note.kind,
                 note.message
             ));
             return Ok(exit::INVALID);
         }
-        Reply::Unknown(note) => {
-            stdout::error(&anyhow::anyhow!(
+        WireReply::Unknown(note) => {
+            stdout::print_error(&anyhow::anyhow!(
                 "the outcome is unknown; the operation may have taken effect: {}: {}",
                 note.kind,
                 note.message
@@ -111,15 +113,15 @@ pub(super) fn talk(args: &KvArgs) -> Result<u8> {
 }
 
 /// Prints one of several concurrent values, with the version that distinguishes it.
-fn print_sibling(sibling: &Sibling) {
-    let Sibling { value, version } = sibling;
+fn print_sibling(sibling: &WireSibling) {
+    let WireSibling { value, version } = sibling;
     match value {
-        Some(value) => stdout::print_foreign(&format!("{version} {value}")),
-        None => stdout::print_foreign(&format!("{version} (deleted)")),
+        Some(value) => stdout::print_untrusted(&format!("{version} {value}")),
+        None => stdout::print_untrusted(&format!("{version} (deleted)")),
     }
 }
 
-fn resolve(node: &str) -> Result<SocketAddr> {
+fn resolve_address(node: &str) -> Result<SocketAddr> {
     let mut addresses = node.to_socket_addrs().map_err(|error| {
         exit::usage(format!("--node {node}: {error}"), "use the form HOST:PORT")
     })?;

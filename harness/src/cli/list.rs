@@ -3,11 +3,11 @@
 
 mod needs;
 
-use squall_node::bugs::{BUGS, BugInfo, HARMLESS};
+use squall_node::bugs::{BUGS, BugInfo, HARMLESS_CONTROL};
 
 use crate::exit;
 use crate::plan::feeds;
-use crate::plan::schedule::profiles::{PROFILES, Profile};
+use crate::plan::schedule::profiles::{FaultProfile, PROFILES};
 use crate::report::stdout;
 use crate::systems::SYSTEMS;
 
@@ -16,11 +16,11 @@ use crate::systems::SYSTEMS;
 pub(super) struct ListArgs {
     /// What to list
     #[arg(value_enum)]
-    what: What,
+    what: ListTopic,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum What {
+enum ListTopic {
     /// Databases that Squall can test, with the expected verdict for each configuration
     Systems,
     /// Workloads that clients can run, and how each is checked
@@ -33,18 +33,18 @@ enum What {
 }
 
 /// Prints the list that `args` selects.
-pub(super) fn list(args: &ListArgs) -> anyhow::Result<u8> {
+pub(super) fn run_list(args: &ListArgs) -> anyhow::Result<u8> {
     let text = match args.what {
-        What::Systems => systems(),
-        What::Workloads => workloads(),
-        What::Faults => faults(),
-        What::Bugs => bugs(),
+        ListTopic::Systems => list_systems(),
+        ListTopic::Workloads => list_workloads(),
+        ListTopic::Faults => list_faults(),
+        ListTopic::Bugs => list_bugs(),
     };
     stdout::print(&text);
     Ok(exit::VALID)
 }
 
-fn systems() -> String {
+fn list_systems() -> String {
     let mut text = String::new();
     for system in SYSTEMS {
         text.push_str(&format!("{:<12}{}\n", system.name, system.about));
@@ -59,11 +59,11 @@ fn systems() -> String {
     text
 }
 
-fn workloads() -> String {
+fn list_workloads() -> String {
     squall_workloads::WORKLOADS
         .iter()
         .chain(squall_workloads::TRANSACTION_WORKLOADS)
-        .chain([&feeds::WORKLOAD])
+        .chain([&feeds::FEED_WORKLOAD])
         .map(|info| {
             format!("{:<13}{}\n{:<15}checked as: {}\n", info.name, info.about, "", info.model)
         })
@@ -76,7 +76,7 @@ fn workloads() -> String {
         .collect()
 }
 
-fn bugs() -> String {
+fn list_bugs() -> String {
     let line = |info: &BugInfo| {
         let waits = info
             .waits_for
@@ -94,16 +94,18 @@ fn bugs() -> String {
             "", ""
         )
     };
-    BUGS.iter().chain([&HARMLESS]).map(line).collect()
+    BUGS.iter().chain([&HARMLESS_CONTROL]).map(line).collect()
 }
 
-fn faults() -> String {
+fn list_faults() -> String {
     let width = squall_nemeses::FAULTS.iter().map(|info| info.name.len() + 2).max().unwrap_or(0);
     let line = |info: &squall_nemeses::FaultInfo| {
-        let needs = needs::lines(info).into_iter().map(|need| format!("{:<width$}  {need}\n", ""));
+        let needs = needs::requirement_lines(info)
+            .into_iter()
+            .map(|need| format!("{:<width$}  {need}\n", ""));
         format!("{:<width$}{}\n{}", info.name, info.about, needs.collect::<String>())
     };
-    let profile = |profile: &Profile| {
+    let profile = |profile: &FaultProfile| {
         let (name, about, kinds) = (profile.name, profile.about, profile.kinds.join(", "));
         format!("{name:<14}{about}\n{:<16}{kinds}\n", "")
     };

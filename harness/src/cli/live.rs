@@ -11,16 +11,18 @@ use squall_checker::history::mark::EndReason;
 use crate::exit::usage;
 use crate::plan::Plan;
 use crate::report::stdout;
-use crate::results::{RunFolder, results_error};
-use crate::run::live::open::{Claim, Holder, Ledger, OpenFaults, clusters_with};
-use crate::run::live::{cluster_file, described};
+use crate::results::{RunDirectory, results_error_to_anyhow};
+use crate::run::live::ledger::{
+    FaultLedger, LockHolder, NodeLocks, UnhealedFaults, find_unhealed_clusters,
+};
+use crate::run::live::{describe_fault, existing_cluster_settings};
 use crate::run::record::seal;
-use crate::supervise::{Signals, spawn_unblocked};
+use crate::supervise::{SignalReceiver, spawn_unblocked};
 
 /// Validates `--live`: an already running cluster requires the flag, and other systems reject it.
-pub(super) fn check(plan: &Plan, live: bool) -> Result<()> {
+pub(super) fn validate_live_flag(plan: &Plan, live: bool) -> Result<()> {
     let settings = plan.system.settings();
-    match (settings.is_elsewhere(), live) {
+    match (settings.is_external(), live) {
         (true, false) => Err(usage(
             format!(
                 "{} is an already running cluster, which Squall does not modify by default",
@@ -43,18 +45,18 @@ pub(super) fn check(plan: &Plan, live: bool) -> Result<()> {
                 "",
             ))
         }
-        (true, true) => check_rate(plan),
+        (true, true) => validate_rate(plan),
         (false, false) => Ok(()),
     }
 }
 
-fn check_rate(plan: &Plan) -> Result<()> {
+fn validate_rate(plan: &Plan) -> Result<()> {
     let rate = plan.workload.options().rate;
     match plan.system.settings().rate_max() {
-        Some(most) if rate == 0 || rate > most => Err(usage(
+        Some(limit) if rate == 0 || rate > limit => Err(usage(
             format!(
                 "the plan sends {rate} requests per second, but the cluster file allows at most \
-                 {most}"
+                 {limit}"
             ),
             "change `rate` in the cluster file, or in the plan",
         )),
@@ -63,61 +65,63 @@ fn check_rate(plan: &Plan) -> Result<()> {
 }
 
 /// Executes a run against a live cluster and records its history, without checking it.
-pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunFolder> {
-    let settings = cluster_file(&plan.system)?;
+pub(super) fn record(plan: &Plan, out: &Path) -> Result<RunDirectory> {
+    let settings = existing_cluster_settings(&plan.system)?;
     let nodes = &settings.cluster.nodes;
     let refuse = |error: anyhow::Error| usage(format!("{error:#}"), "wait for that run to finish");
-    let _claim = Claim::of(nodes, Holder::Run).map_err(refuse)?;
-    drop(Claim::of(nodes, Holder::Worker).map_err(refuse)?);
-    let signals = Signals::take()?;
-    for then in clusters_with(nodes)? {
-        let ledger = Ledger::of(&then)?;
-        let Some(left) = ledger.left() else { continue };
-        stdout::note(&format!("{}; healing it now", said_of(&left)));
-        ledger.adopt(&plan.system)?;
-        end(&signals, &then)?;
+    let _claim = NodeLocks::acquire(nodes, LockHolder::Run).map_err(refuse)?;
+    drop(NodeLocks::acquire(nodes, LockHolder::Worker).map_err(refuse)?);
+    let signals = SignalReceiver::install()?;
+    for earlier_nodes in find_unhealed_clusters(nodes)? {
+        let ledger = FaultLedger::open(&earlier_nodes)?;
+        let Some(leftover) = ledger.unhealed_faults() else { continue };
+        stdout::print_note(&format!("{}; healing it now", describe_open_faults(&leftover)));
+        ledger.update_commands(&plan.system)?;
+        heal_open_faults(&signals, &earlier_nodes)?;
     }
-    let folder = RunFolder::create(out, plan.system.name(), plan.seed).map_err(results_error)?;
-    let root = std::fs::canonicalize(folder.root()).context("cannot find the run directory")?;
-    std::fs::write(folder.plan(), plan.to_json()).context("cannot write the plan")?;
-    let (mut child, mut lifeline) = start(&["__live".as_ref(), root.as_ref()])?;
+    let dir = RunDirectory::create(out, plan.system.name(), plan.seed)
+        .map_err(results_error_to_anyhow)?;
+    let root = std::fs::canonicalize(dir.root()).context("cannot find the run directory")?;
+    std::fs::write(dir.plan(), plan.to_json()).context("cannot write the plan")?;
+    let (mut child, mut lifeline) = spawn_worker(&["__live".as_ref(), root.as_ref()])?;
     let ended = signals.wait_for(&mut child, |_| {
         // A broken pipe means that the worker is already exiting.
         let _ = lifeline.write_all(b"stop\n");
     })?;
     drop(lifeline);
     // A worker that was killed, or failed to heal a fault, has left the fault active.
-    if let Some(left) = Ledger::of(nodes)?.left() {
-        stdout::note(&format!("{}; healing it now", said_of(&left)));
-        if let Err(error) = end(&signals, nodes) {
-            stdout::note(&format!("{error:#}; the next run will try again"));
+    if let Some(leftover) = FaultLedger::open(nodes)?.unhealed_faults() {
+        stdout::print_note(&format!("{}; healing it now", describe_open_faults(&leftover)));
+        if let Err(error) = heal_open_faults(&signals, nodes) {
+            stdout::print_note(&format!("{error:#}; the next run will try again"));
         }
     }
-    if !folder.history().exists() {
-        anyhow::bail!("the run ended before anything was recorded; see {}", folder.log().display());
+    if !dir.history().exists() {
+        anyhow::bail!("the run ended before anything was recorded; see {}", dir.log().display());
     }
     let reason = if ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
     let why = format!("the recording process exited with {}", ended.status);
-    seal(&folder.history(), reason, &why).context("cannot finalize the history")?;
-    Ok(folder)
+    seal(&dir.history(), reason, &why).context("cannot finalize the history")?;
+    Ok(dir)
 }
 
 /// Describes the faults that an earlier run left active.
-fn said_of(left: &OpenFaults) -> String {
-    let name = left.run.file_name().unwrap_or_default().to_string_lossy();
-    let faults = left.open.iter().map(|fault| match cluster_file(&left.system) {
-        Ok(settings) => described(settings, fault),
-        Err(_) => fault.0.clone(),
-    });
+fn describe_open_faults(leftover: &UnhealedFaults) -> String {
+    let name = leftover.run.file_name().unwrap_or_default().to_string_lossy();
+    let faults =
+        leftover.open.iter().map(|fault| match existing_cluster_settings(&leftover.system) {
+            Ok(settings) => describe_fault(settings, fault),
+            Err(_) => fault.0.clone(),
+        });
     let faults: Vec<String> = faults.collect();
     format!("the run {name} left faults active: {}", faults.join(", "))
 }
 
 /// Heals the faults that are still active on the cluster with these nodes.
-fn end(signals: &Signals, nodes: &[String]) -> Result<()> {
-    let mut words: Vec<&std::ffi::OsStr> = vec!["__live".as_ref(), "--end".as_ref()];
-    words.extend(nodes.iter().map(std::ffi::OsStr::new));
-    let (mut child, _lifeline) = start(&words)?;
+fn heal_open_faults(signals: &SignalReceiver, nodes: &[String]) -> Result<()> {
+    let mut args: Vec<&std::ffi::OsStr> = vec!["__live".as_ref(), "--end".as_ref()];
+    args.extend(nodes.iter().map(std::ffi::OsStr::new));
+    let (mut child, _lifeline) = spawn_worker(&args)?;
     // If the user aborts the healing, the faults stay in the ledger for the next run.
     let ended = signals.wait_for(&mut child, |_| {})?;
     if !ended.status.success() {
@@ -132,10 +136,10 @@ fn end(signals: &Signals, nodes: &[String]) -> Result<()> {
 
 /// Spawns this binary as a worker in its own process group, so that Ctrl-C reaches only the
 /// supervisor, which then stops the worker gracefully.
-fn start(words: &[&std::ffi::OsStr]) -> Result<(Child, std::process::ChildStdin)> {
+fn spawn_worker(args: &[&std::ffi::OsStr]) -> Result<(Child, std::process::ChildStdin)> {
     use std::os::unix::process::CommandExt;
     let mut command = Command::new("/proc/self/exe");
-    command.args(words).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
+    command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).process_group(0);
     let mut child = spawn_unblocked(&mut command).context("cannot start the run's process")?;
     let lifeline = child.stdin.take().context("cannot open a pipe to the run's process")?;
     Ok((child, lifeline))

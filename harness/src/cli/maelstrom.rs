@@ -5,14 +5,14 @@ use anyhow::Result;
 
 use crate::exit;
 use crate::report::stdout;
-use crate::systems::maelstrom::{PORT, SET, bridge, client};
+use crate::systems::maelstrom::{DEFAULT_PORT, SET_VARIABLE, bridge, client};
 
 /// What `squall maelstrom` takes.
 #[derive(Debug, clap::Args)]
 pub(super) struct MaelstromArgs {
     /// TCP port of the adapter that relays messages to and from each node's stdin and stdout; must
     /// match `port` in the cluster file
-    #[arg(long, value_name = "PORT", default_value_t = PORT)]
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
     port: u16,
 
     /// Act as the `client` of a cluster file: send Squall's operations to the nodes as Maelstrom
@@ -23,7 +23,7 @@ pub(super) struct MaelstromArgs {
     /// Maelstrom workload whose messages the nodes use to add to a set and to read it. Specify this
     /// option only in the cluster file's `client` command; Squall passes the value on to the
     /// adapter of each node
-    #[arg(long, value_enum, default_value = "g-set", env = SET, hide_env = true)]
+    #[arg(long, value_enum, default_value = "g-set", env = SET_VARIABLE, hide_env = true)]
     set: client::SetKind,
 
     /// Program that implements the node, followed by its arguments
@@ -37,7 +37,7 @@ pub(super) struct MaelstromArgs {
 }
 
 /// Runs the node adapter until the node exits or, with `--client`, the client until its input ends.
-pub(super) fn maelstrom(args: &MaelstromArgs) -> Result<u8> {
+pub(super) fn run_maelstrom(args: &MaelstromArgs) -> Result<u8> {
     if args.client {
         client::run(args.port, args.set, stdout::print)?;
         return Ok(exit::VALID);

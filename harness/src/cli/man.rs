@@ -15,10 +15,11 @@ use crate::report::stdout;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Writes `squall.1`, and `squall-COMMAND.1` for every visible command.
-pub(super) fn write_all(directory: &Path) -> Result<u8> {
+pub(super) fn write_man_pages(directory: &Path) -> Result<u8> {
     let mut program = Cli::command().version(VERSION);
     program.build();
-    let written = fs::create_dir_all(directory).and_then(|()| write_tree(&program, directory));
+    let written =
+        fs::create_dir_all(directory).and_then(|()| write_command_pages(&program, directory));
     let n_pages = written.map_err(|error| {
         usage(
             format!("cannot write man pages to `{}`: {error}", directory.display()),
@@ -30,7 +31,7 @@ pub(super) fn write_all(directory: &Path) -> Result<u8> {
 }
 
 /// Writes the pages of a command and of its subcommands, and returns their number.
-fn write_tree(command: &Command, directory: &Path) -> io::Result<usize> {
+fn write_command_pages(command: &Command, directory: &Path) -> io::Result<usize> {
     // clap_mangen drops an empty date, which would shift the source and the manual's name.
     let page = Man::new(command.clone())
         .date(" ")
@@ -43,7 +44,7 @@ fn write_tree(command: &Command, directory: &Path) -> io::Result<usize> {
 
     let mut n_pages = 1;
     for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set()) {
-        n_pages += write_tree(subcommand, directory)?;
+        n_pages += write_command_pages(subcommand, directory)?;
     }
     Ok(n_pages)
 }

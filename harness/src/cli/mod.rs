@@ -6,9 +6,9 @@
 mod bisect;
 mod check;
 mod compare;
+mod deferred;
 mod demo;
 mod exact;
-mod examine;
 mod export;
 mod fuzz;
 mod gate;
@@ -20,7 +20,6 @@ mod list;
 mod live;
 mod maelstrom;
 mod man;
-mod many;
 mod network;
 mod overview;
 mod pack;
@@ -28,19 +27,20 @@ pub(crate) mod page;
 mod plan;
 mod proof;
 mod proof_gaps;
-mod refusal;
 mod replay;
 mod run;
+mod self_test;
 mod serve;
 mod short_help;
 mod show;
 mod shrink;
 mod sim;
-mod slips;
-mod verb;
+mod tally;
+mod unsupported_faults;
+mod usage_tips;
 mod zoo;
 
-use self::verb::Flags;
+use self::deferred::DeferredArgs;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -49,11 +49,11 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::codec;
 use crate::doctor;
+use crate::download;
 use crate::exit;
 use crate::image;
-use crate::release;
 use crate::report::stdout;
-use crate::sandbox::enter::Orders;
+use crate::sandbox::enter::SandboxArgs;
 use crate::sandbox::groups;
 
 /// Jepsen-style testing for distributed databases: inject faults and check consistency
@@ -71,66 +71,66 @@ use crate::sandbox::groups;
 )]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: CliCommand,
 }
 
 // Only the flags of the verb that was typed are made: those of all verbs take a millisecond.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
-enum Verb {
+enum CliCommand {
     /// Start a cluster, run a workload while injecting faults, and check the history
-    Run(Flags<run::RunArgs>),
+    Run(DeferredArgs<run::RunArgs>),
     /// Create a starter cluster file, which defines how to run and query a database
     #[command(name = "init")]
-    Template(Flags<init::InitArgs>),
+    Template(DeferredArgs<init::InitArgs>),
     /// Check a saved run or a history file for consistency violations
-    Check(Flags<check::CheckArgs>),
+    Check(DeferredArgs<check::CheckArgs>),
     /// Rerun a saved run or history, and report how often its violation recurs
-    Replay(Flags<replay::ReplayArgs>),
+    Replay(DeferredArgs<replay::ReplayArgs>),
     /// Minimize a failed run: reproduce its violation with fewer faults, nodes and clients
-    Shrink(Flags<shrink::ShrinkArgs>),
+    Shrink(DeferredArgs<shrink::ShrinkArgs>),
     /// Find the Git commit that introduced a violation
-    Bisect(Flags<bisect::BisectArgs>),
+    Bisect(DeferredArgs<bisect::BisectArgs>),
     /// Archive a run in one file, for `squall replay` on another machine
-    Pack(Flags<pack::PackArgs>),
+    Pack(DeferredArgs<pack::PackArgs>),
     /// Regenerate the HTML report of a run, or summarize several fuzzing campaigns
-    Report(Flags<page::ReportArgs>),
+    Report(DeferredArgs<page::ReportArgs>),
     /// Browse runs, fuzzing campaigns, comparisons and release gates in a web browser
-    Serve(Flags<serve::ServeArgs>),
+    Serve(DeferredArgs<serve::ServeArgs>),
     /// Print one operation of a history with its exact times and values
-    Show(Flags<show::ShowArgs>),
+    Show(DeferredArgs<show::ShowArgs>),
     /// Convert a saved history for other checkers, such as Knossos and Elle
-    Export(Flags<export::ExportArgs>),
+    Export(DeferredArgs<export::ExportArgs>),
     /// Print the plan (settings and fault schedule) that `squall run` would execute
-    Plan(Flags<plan::PrintArgs>),
+    Plan(DeferredArgs<plan::PrintPlanArgs>),
     /// Check what this machine supports, or test the clients of a cluster file
-    Doctor(Flags<DoctorArgs>),
+    Doctor(DeferredArgs<DoctorArgs>),
     /// List the available systems, workloads, faults or planted bugs
-    List(Flags<list::ListArgs>),
+    List(DeferredArgs<list::ListArgs>),
     /// Test a built-in store with thousands of runs in a deterministic simulator
-    Sim(Flags<Box<sim::SimArgs>>),
+    Sim(DeferredArgs<Box<sim::SimArgs>>),
     /// Run a fuzzing campaign: many runs with random settings and faults, and one verdict
     ///
     /// Squall groups similar failures. It reruns and minimizes the first failure of each group, and
     /// every tenth failure after that, in case the group hides a second bug. Minimizing uses at
     /// most a fifth of the campaign time.
-    Fuzz(Flags<fuzz::FuzzArgs>),
+    Fuzz(DeferredArgs<fuzz::FuzzArgs>),
     /// Combine the results of `squall fuzz --shard` from several machines into one verdict
-    Merge(Flags<fuzz::MergeArgs>),
+    Merge(DeferredArgs<fuzz::MergeArgs>),
     /// Compare configurations of a store with each other and with theoretical predictions
-    Compare(Flags<compare::CompareArgs>),
+    Compare(DeferredArgs<compare::CompareArgs>),
     /// Run a release gate: the checks that a version must pass before it ships
-    Gate(Flags<gate::GateArgs>),
+    Gate(DeferredArgs<gate::GateArgs>),
     /// Reproduce published bugs of released databases on this machine
-    Demo(Flags<demo::DemoArgs>),
+    Demo(DeferredArgs<demo::DemoArgs>),
     /// Measure Squall's detection rate on bugs deliberately planted in its built-in stores
-    Zoo(Flags<zoo::ZooArgs>),
+    Zoo(DeferredArgs<zoo::ZooArgs>),
     /// Run one node of a built-in store
-    Node(Flags<squall_node::cli::NodeCommand>),
+    Node(DeferredArgs<squall_node::cli::RunNodeCommand>),
     /// Send one request to a node of a built-in store
-    Kv(Flags<kv::KvArgs>),
+    Kv(DeferredArgs<kv::KvArgs>),
     /// Run or query a node written for Jepsen's Maelstrom (used in cluster files)
-    Maelstrom(Flags<maelstrom::MaelstromArgs>),
+    Maelstrom(DeferredArgs<maelstrom::MaelstromArgs>),
     /// Print a shell completion script
     Completions {
         /// Shell to generate completions for
@@ -148,14 +148,14 @@ enum Verb {
         #[arg(long)]
         user_namespace: bool,
         #[command(flatten)]
-        orders: Orders,
+        orders: SandboxArgs,
         /// The run folder
         folder: PathBuf,
     },
     #[command(name = "__inside", hide = true)]
     Inside {
         #[command(flatten)]
-        orders: Orders,
+        orders: SandboxArgs,
         /// The run folder
         folder: PathBuf,
     },
@@ -251,128 +251,138 @@ struct DoctorArgs {
 
 /// Parses the command line, runs the subcommand and returns the exit code.
 pub fn main() -> ExitCode {
-    let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    if let Some(args) = check::CheckArgs::without_options(&words) {
-        return execute(|| check::check(&args));
+    let argv: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    if let Some(args) = check::CheckArgs::parse_fast_path(&argv) {
+        return run_and_report(|| check::run_check(&args));
     }
-    let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let parsed = self::overview::grouped(Cli::command()).try_get_matches();
-    let cli = match parsed.and_then(|typed| Cli::from_arg_matches(&typed)) {
+    let argv: Vec<String> = argv.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let parsed = self::overview::with_grouped_help(Cli::command()).try_get_matches();
+    let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
             let code = if error.use_stderr() { exit::USAGE } else { exit::VALID };
             // If even the error cannot be printed, there is nothing left to do.
-            let _ = match short_help::requested(&error, &words) {
+            let _ = match short_help::summary_if_requested(&error, &argv) {
                 Some(mut command) => command.print_help(),
-                None => slips::helped(error, &words).print(),
+                None => usage_tips::with_tip(error, &argv).print(),
             };
             return ExitCode::from(code);
         }
     };
-    if let Some(note) = slips::without_unit(&words) {
-        stdout::note(&note);
+    if let Some(note) = usage_tips::missing_unit_warning(&argv) {
+        stdout::print_note(&note);
     }
-    image::announce_by(stdout::note);
-    image::users::allow_restart();
-    execute(|| dispatch(cli.verb))
+    image::set_progress_callback(stdout::print_note);
+    image::users::allow_reexec();
+    run_and_report(|| dispatch(cli.verb))
 }
 
 /// Runs a subcommand, prints its error if it fails, and converts the result to an exit code.
-fn execute(command: impl FnOnce() -> anyhow::Result<u8> + std::panic::UnwindSafe) -> ExitCode {
+fn run_and_report(
+    command: impl FnOnce() -> anyhow::Result<u8> + std::panic::UnwindSafe,
+) -> ExitCode {
     ExitCode::from(match std::panic::catch_unwind(command) {
         Ok(Ok(code)) => code,
         Ok(Err(error)) => {
-            stdout::error(&error);
-            exit::of_error(&error)
+            stdout::print_error(&error);
+            exit::code_for_error(&error)
         }
         Err(_) => exit::HARNESS_ERROR, // The panic hook has already printed the location.
     })
 }
 
-fn dispatch(verb: Verb) -> anyhow::Result<u8> {
-    match verb {
-        Verb::Run(args) => run::run(&args),
-        Verb::Template(args) => init::init(&args),
-        Verb::Check(args) => check::check(&args),
-        Verb::Replay(args) => replay::replay(&args),
-        Verb::Shrink(args) => shrink::shrink(&args),
-        Verb::Bisect(args) => bisect::bisect(&args),
-        Verb::Pack(args) => pack::pack(&args),
-        Verb::Report(args) => page::report(&args),
-        Verb::Serve(args) => serve::serve(&args),
-        Verb::Show(args) => show::show(&args),
-        Verb::Export(args) => export::export(&args),
-        Verb::Plan(args) => plan::print(&args),
-        Verb::Doctor(args) => doctor(&args),
-        Verb::List(args) => list::list(&args),
-        Verb::Sim(args) => sim::explore_all(&args),
-        Verb::Fuzz(args) => fuzz::fuzz(&args),
-        Verb::Merge(args) => fuzz::merge(&args),
-        Verb::Compare(args) => compare::compare(&args),
-        Verb::Gate(args) => gate::gate(&args),
-        Verb::Demo(args) => demo::demo(&args),
-        Verb::Zoo(args) => zoo::visit(&args),
-        Verb::Node(command) => node(&command),
-        Verb::Kv(args) => kv::talk(&args),
-        Verb::Maelstrom(args) => maelstrom::maelstrom(&args),
-        Verb::Completions { shell } => completions(shell),
-        Verb::Man { directory } => man::write_all(&directory),
-        Verb::Enter { user_namespace, orders, folder } => {
-            hidden(crate::sandbox::enter::enter(&folder, &orders, user_namespace))
+fn dispatch(subcommand: CliCommand) -> anyhow::Result<u8> {
+    match subcommand {
+        CliCommand::Run(args) => run::run_test(&args),
+        CliCommand::Template(args) => init::run_init(&args),
+        CliCommand::Check(args) => check::run_check(&args),
+        CliCommand::Replay(args) => replay::run_replay(&args),
+        CliCommand::Shrink(args) => shrink::run_shrink(&args),
+        CliCommand::Bisect(args) => bisect::run_bisect(&args),
+        CliCommand::Pack(args) => pack::run_pack(&args),
+        CliCommand::Report(args) => page::run_report(&args),
+        CliCommand::Serve(args) => serve::run_serve(&args),
+        CliCommand::Show(args) => show::run_show(&args),
+        CliCommand::Export(args) => export::run_export(&args),
+        CliCommand::Plan(args) => plan::print_plan(&args),
+        CliCommand::Doctor(args) => run_doctor(&args),
+        CliCommand::List(args) => list::run_list(&args),
+        CliCommand::Sim(args) => sim::run_sim(&args),
+        CliCommand::Fuzz(args) => fuzz::run_fuzz(&args),
+        CliCommand::Merge(args) => fuzz::run_merge(&args),
+        CliCommand::Compare(args) => compare::run_compare(&args),
+        CliCommand::Gate(args) => gate::run_gate(&args),
+        CliCommand::Demo(args) => demo::run_demo(&args),
+        CliCommand::Zoo(args) => zoo::run_zoo(&args),
+        CliCommand::Node(command) => run_node(&command),
+        CliCommand::Kv(args) => kv::run_kv(&args),
+        CliCommand::Maelstrom(args) => maelstrom::run_maelstrom(&args),
+        CliCommand::Completions { shell } => print_completions(shell),
+        CliCommand::Man { directory } => man::write_man_pages(&directory),
+        CliCommand::Enter { user_namespace, orders, folder: dir } => {
+            forward_exit_code(crate::sandbox::enter::enter(&dir, &orders, user_namespace))
         }
-        Verb::Inside { orders, folder } => hidden(crate::run::inside(&folder, &orders)),
-        Verb::Live { end: true, place } => hidden(crate::run::live::end_open(&place)),
-        Verb::Live { place, .. } => hidden(crate::run::live::inside(place.concat().as_ref())),
-        Verb::Groups { run } => hidden(groups::keep(&run)),
-        Verb::Burn { doors } => burn(&doors),
-        Verb::Hog { bytes, doors } => {
-            squall_nemeses::limits::load::hog(&doors, bytes)?;
+        CliCommand::Inside { orders, folder: dir } => {
+            forward_exit_code(crate::run::run_in_sandbox(&dir, &orders))
+        }
+        CliCommand::Live { end: true, place: targets } => {
+            forward_exit_code(crate::run::live::heal_leftover_faults(&targets))
+        }
+        CliCommand::Live { place: targets, .. } => {
+            forward_exit_code(crate::run::live::run_worker(targets.concat().as_ref()))
+        }
+        CliCommand::Groups { run } => forward_exit_code(groups::run_keeper(&run)),
+        CliCommand::Burn { doors: cgroup_files } => burn_cpu(&cgroup_files),
+        CliCommand::Hog { bytes, doors: cgroup_files } => {
+            squall_nemeses::limits::load::hog(&cgroup_files, bytes)?;
             Ok(exit::VALID)
         }
-        Verb::Launch { spec } => hidden(crate::sandbox::place::launch(&spec)),
-        Verb::Init { spec } => hidden(crate::sandbox::place::init(&spec)),
-        Verb::User { task } => hidden(crate::sandbox::user::become_and_run(&task)),
-        Verb::Container { spec } => hidden(crate::sandbox::container::enter_and_run(&spec)),
-        Verb::Clocks => {
-            stdout::print(&crate::run::faults::mechanism::clocks::readings());
+        CliCommand::Launch { spec } => forward_exit_code(crate::sandbox::launch::launch(&spec)),
+        CliCommand::Init { spec } => forward_exit_code(crate::sandbox::launch::init(&spec)),
+        CliCommand::User { task } => forward_exit_code(crate::sandbox::user::become_and_run(&task)),
+        CliCommand::Container { spec } => {
+            forward_exit_code(crate::sandbox::container::exec_container(&spec))
+        }
+        CliCommand::Clocks => {
+            stdout::print(&crate::run::faults::mechanism::clocks::format_clock_readings());
             Ok(exit::VALID)
         }
-        Verb::Exact { what, words } => crate::exact::hidden(&what, &words),
-        Verb::Simulate => sim::serve_batch(),
-        Verb::Leashed { words } => Err(release::leashed(&words)),
-        Verb::Probe { name } => probe(&name),
+        CliCommand::Exact { what, words: argv } => crate::exact::run_hidden_command(&what, &argv),
+        CliCommand::Simulate => sim::serve_batch(),
+        CliCommand::Leashed { words: argv } => Err(download::exec_tied_to_parent(&argv)),
+        CliCommand::Probe { name } => run_probe_child(&name),
     }
 }
 
 /// Forwards the exit code of the next process in the sandbox's process chain.
-fn hidden(code: anyhow::Result<i32>) -> anyhow::Result<u8> {
+fn forward_exit_code(code: anyhow::Result<i32>) -> anyhow::Result<u8> {
     Ok(u8::try_from(code?).unwrap_or(exit::HARNESS_ERROR))
 }
 
-fn completions(shell: clap_complete::Shell) -> anyhow::Result<u8> {
+fn print_completions(shell: clap_complete::Shell) -> anyhow::Result<u8> {
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "squall", &mut text);
     stdout::print(&String::from_utf8_lossy(&text));
     Ok(exit::VALID)
 }
 
-fn doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
+fn run_doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
     if args.of_run {
         crate::sandbox::enter::die_with_parent()?;
     }
     if let Some(file) = &args.file {
-        return examine::examine(examine::named(file)?, args.wait, args.json);
+        return self_test::run_self_test(self_test::require_existing(file)?, args.wait, args.json);
     }
     // Cgroups are the only thing that a run can leave on the host, if its cleanup process is killed
     // too.
-    let leftovers = squall_nemeses::limits::Groups::remove_leftovers()?;
-    let report = doctor::examine(&doctor::Options::default());
+    let leftovers = squall_nemeses::limits::RunCgroups::remove_leftovers()?;
+    let report = doctor::probe_machine(&doctor::Options::default());
     if args.json {
-        let text = codec::pretty(&report);
+        let text = codec::to_pretty_json(&report);
         stdout::print(&format!("{text}\n"));
     } else {
         stdout::print(&doctor::render(&report));
-        stdout::print(&exact::ready());
+        stdout::print(&exact::describe_availability());
         for group in &leftovers {
             stdout::print(&format!(
                 "removed a cgroup left behind by a killed run: {}\n",
@@ -384,21 +394,21 @@ fn doctor(args: &DoctorArgs) -> anyhow::Result<u8> {
 }
 
 /// Burns CPU time inside the given cgroups, and prints how many microseconds it got.
-fn burn(doors: &[PathBuf]) -> anyhow::Result<u8> {
-    let got_us = groups::burn(doors)?;
+fn burn_cpu(cgroup_files: &[PathBuf]) -> anyhow::Result<u8> {
+    let got_us = groups::burn(cgroup_files)?;
     stdout::print(&format!("{got_us}\n"));
     Ok(exit::VALID)
 }
 
 /// Runs a `squall doctor` probe in this child process, before any thread starts, and prints the
 /// result as a JSON line.
-fn probe(name: &str) -> anyhow::Result<u8> {
+fn run_probe_child(name: &str) -> anyhow::Result<u8> {
     let outcome = doctor::run_probe(name);
-    stdout::print(&format!("{}\n", codec::json(&outcome)));
+    stdout::print(&format!("{}\n", codec::to_json(&outcome)));
     Ok(exit::VALID)
 }
 
-fn node(command: &squall_node::cli::NodeCommand) -> anyhow::Result<u8> {
+fn run_node(command: &squall_node::cli::RunNodeCommand) -> anyhow::Result<u8> {
     crate::log::to_stderr();
     match squall_node::cli::run(command) {
         Ok(()) => Ok(exit::VALID),

@@ -16,7 +16,7 @@ const GROUPS: &[(&str, &[&str])] = &[
 ];
 
 /// Sets a help template that lists the subcommands under the headings of [`GROUPS`].
-pub(super) fn grouped(program: Command) -> Command {
+pub(super) fn with_grouped_help(program: Command) -> Command {
     let styles = Styles::styled();
     let (header, literal) = (styles.get_header(), styles.get_literal());
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
@@ -40,7 +40,7 @@ mod tests {
     use crate::cli::Cli;
 
     #[test]
-    fn each_command_stands_in_one_group_with_what_it_does() {
+    fn each_command_appears_in_one_group_with_its_description() {
         let program = Cli::command();
         let mut shown: Vec<&str> = program
             .get_subcommands()
@@ -51,7 +51,7 @@ mod tests {
         shown.sort_unstable();
         listed.sort_unstable();
         assert_eq!(shown, listed);
-        let help = grouped(program).render_help().to_string();
+        let help = with_grouped_help(program).render_help().to_string();
         for name in listed {
             let line = help.lines().find(|line| line.trim_start().starts_with(&format!("{name} ")));
             assert!(line.is_some_and(|line| line.trim().len() > 20), "{name}: {help}");

@@ -9,7 +9,7 @@ use crate::exit::{self, usage};
 use crate::options::history_file;
 use crate::pack;
 use crate::report::stdout;
-use crate::results::Input;
+use crate::results::CheckInput;
 
 /// What `squall pack` takes.
 #[derive(Debug, clap::Args)]
@@ -28,26 +28,26 @@ pub(super) struct PackArgs {
 }
 
 /// Archives a run directory, except for the nodes' data and the packet captures.
-pub(super) fn pack(args: &PackArgs) -> Result<u8> {
-    let input = history_file::open(&args.run, &args.out)?;
-    let Input::Folder(folder) = &input else {
+pub(super) fn run_pack(args: &PackArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.run, &args.out)?;
+    let CheckInput::Folder(dir) = &input else {
         let message = format!("{} is not a run directory", args.run.display());
         return Err(usage(
             message,
             "a history file needs no packing: pass it directly to `squall replay`",
         ));
     };
-    for (path, what) in [(folder.plan(), "plan.json"), (folder.verdict(), "verdict.json")] {
+    for (path, what) in [(dir.plan(), "plan.json"), (dir.verdict(), "verdict.json")] {
         if !path.is_file() {
-            stdout::note(&format!("this run has no {what}; packing the remaining files"));
+            stdout::print_note(&format!("this run has no {what}; packing the remaining files"));
         }
     }
-    let run = folder.typed();
+    let run = dir.display_path();
     let name = run.file_name().unwrap_or_default().display().to_string();
     let to = args.to.clone().unwrap_or_else(|| format!("{name}.tar.gz").into());
-    let bytes = exact::with_machine(folder, &args.out, || pack::pack(folder, &to))?;
+    let bytes = exact::with_packed_snapshot(dir, &args.out, || pack::pack(dir, &to))?;
     stdout::print(&format!("{}: {} kB\n", to.display(), bytes.div_ceil(1_000)));
-    stdout::note(&format!(
+    stdout::print_note(&format!(
         "to replay the run on another machine, copy the archive there and run `squall replay {}`",
         to.display()
     ));

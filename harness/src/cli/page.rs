@@ -6,15 +6,15 @@ use anyhow::Result;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
-use crate::campaign::nights::{self, Shelf};
+use crate::campaign::trends::{self, CampaignArchive};
+use crate::checking::with_run_report;
 use crate::exit::{self, usage};
-use crate::judging::of_report;
 use crate::options::history_file::{self};
-use crate::report::words::shown;
-use crate::report::{Material, Report, stdout};
-use crate::results::Page;
-use crate::results::RunFolder;
-use crate::results::results_error;
+use crate::report::formatting::escape_text;
+use crate::report::{PageInputs, Report, stdout};
+use crate::results::RenderedReport;
+use crate::results::RunDirectory;
+use crate::results::results_error_to_anyhow;
 
 /// What `squall report` takes.
 #[derive(Debug, clap::Args)]
@@ -30,37 +30,37 @@ pub(super) struct ReportArgs {
 }
 
 /// Rechecks a run to regenerate its HTML report, or reports the failure trends of many campaigns.
-pub(super) fn report(args: &ReportArgs) -> Result<u8> {
-    let is_run = RunFolder::at(&args.run).history().exists();
-    if args.run.is_dir() && !is_run && of_nights(&args.run)? {
+pub(super) fn run_report(args: &ReportArgs) -> Result<u8> {
+    let is_run = RunDirectory::from_path(&args.run).history().exists();
+    if args.run.is_dir() && !is_run && report_trends(&args.run)? {
         return Ok(exit::VALID);
     }
-    let input = history_file::open(&args.run, &args.out)?;
-    let Some(folder) = input.folder() else {
+    let input = history_file::resolve_input(&args.run, &args.out)?;
+    let Some(dir) = input.run_dir() else {
         return Err(usage(
             format!("`{}` is not a run directory", args.run.display()),
             "for a history file, use `squall check FILE --report OUT.html`",
         ));
     };
-    of_report(folder, |report, material| {
-        folder.write_page(&report.page(material)).map_err(results_error)
+    with_run_report(dir, |report, material| {
+        dir.write_page(&report.page(material)).map_err(results_error_to_anyhow)
     })?;
-    stdout::print(&link(&folder.as_typed(&folder.report_page())));
+    stdout::print(&report_link_line(&dir.display_path_of(&dir.report_page())));
     Ok(exit::VALID)
 }
 
 /// Prints and saves the failure trends of the campaigns in `root`. Returns `false` if there are
 /// none.
-fn of_nights(root: &Path) -> Result<bool> {
-    let Some(shelf) = Shelf::open(root)? else { return Ok(false) };
-    let history = nights::History::of(&shelf.nights);
-    stdout::print(&nights::text(&shelf.nights, &history));
+fn report_trends(root: &Path) -> Result<bool> {
+    let Some(archive) = CampaignArchive::stale(root)? else { return Ok(false) };
+    let trends = trends::FailureTrends::from_campaigns(&archive.campaigns);
+    stdout::print(&trends::render_text(&archive.campaigns, &trends));
     let path = root.join("nights.html");
-    let html = nights::page(root, &shelf.nights, &history);
+    let html = trends::render_html(root, &archive.campaigns, &trends);
     let written = std::fs::write(&path, html).map_err(anyhow::Error::from);
-    match written.and_then(|()| shelf.keep(&history)) {
-        Ok(()) => stdout::print(&link(&path).replace("#why", "")),
-        Err(error) => stdout::note(&format!(
+    match written.and_then(|()| archive.save_cache(&trends)) {
+        Ok(()) => stdout::print(&report_link_line(&path).replace("#why", "")),
+        Err(error) => stdout::print_note(&format!(
             "cannot save the HTML report of the fuzzing campaigns: {error:#}"
         )),
     }
@@ -69,35 +69,35 @@ fn of_nights(root: &Path) -> Result<bool> {
 
 /// Writes the HTML report to the run directory and to `output`, where given. Returns the line that
 /// links to it, or an empty string if nothing was written.
-pub(super) fn store(
+pub(super) fn save_report(
     report: &Report,
     history: &History,
     traces: Option<&NodeTraces>,
-    folder: Option<&RunFolder>,
-    typed: &Path,
-    wanted: &Option<PathBuf>,
+    dir: Option<&RunDirectory>,
+    display_path: &Path,
+    output: &Option<PathBuf>,
 ) -> Result<String> {
-    if folder.is_none() && wanted.is_none() {
+    if dir.is_none() && output.is_none() {
         return Ok(String::new());
     }
-    let named = folder.map_or_else(|| typed.to_path_buf(), RunFolder::typed);
+    let named = dir.map_or_else(|| display_path.to_path_buf(), RunDirectory::display_path);
     let named = named.display().to_string();
-    let page = report.page(&Material { history, traces, folder, named: &named });
+    let page = report.page(&PageInputs { history, traces, folder: dir, named: &named });
     let mut written = None;
-    if let Some(folder) = folder {
-        match folder.write_page(&page) {
-            Ok(()) => written = Some(folder.as_typed(&folder.report_page())),
-            Err(error) => stdout::note(&format!("cannot save the HTML report: {error}")),
+    if let Some(dir) = dir {
+        match dir.write_page(&page) {
+            Ok(()) => written = Some(dir.display_path_of(&dir.report_page())),
+            Err(error) => stdout::print_note(&format!("cannot save the HTML report: {error}")),
         }
     }
-    if let Some(path) = wanted {
-        write(path, &page)?;
+    if let Some(path) = output {
+        write_report_file(path, &page)?;
         written = Some(path.clone());
     }
-    Ok(written.map_or_else(String::new, |path| link(&path)))
+    Ok(written.map_or_else(String::new, |path| report_link_line(&path)))
 }
 
-fn write(path: &Path, page: &Page) -> Result<()> {
+fn write_report_file(path: &Path, page: &RenderedReport) -> Result<()> {
     let is_json = path.extension().is_some_and(|extension| extension == "json");
     std::fs::write(path, if is_json { &page.json } else { &page.html }).map_err(|error| {
         usage(format!("cannot write `{}`: {error}", path.display()), "choose a writable path")
@@ -105,8 +105,8 @@ fn write(path: &Path, page: &Page) -> Result<()> {
 }
 
 /// Formats the final line of output, which links to the report.
-fn link(path: &Path) -> String {
-    let part =
+fn report_link_line(path: &Path) -> String {
+    let fragment =
         if path.extension().is_some_and(|extension| extension == "html") { "#why" } else { "" };
-    format!("\nreport: {}{part}\n", shown(&path.display().to_string()))
+    format!("\nreport: {}{fragment}\n", escape_text(&path.display().to_string()))
 }

@@ -3,15 +3,15 @@
 use anyhow::Result;
 
 use crate::exit;
-use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, say_doubts};
+use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings};
 use crate::options::program::ProgramArgs;
 use crate::plan::Plan;
 use crate::report::stdout;
-use crate::seed::draw_seed;
+use crate::seed::random_seed;
 
 /// What `squall plan` takes.
 #[derive(Debug, clap::Args)]
-pub(super) struct PrintArgs {
+pub(super) struct PrintPlanArgs {
     #[command(flatten)]
     plan_args: PlanArgs,
 
@@ -28,19 +28,19 @@ pub(super) struct PrintArgs {
 }
 
 /// Prints the plan that `squall run` would execute, or the schema of all plans.
-pub(super) fn print(args: &PrintArgs) -> Result<u8> {
+pub(super) fn print_plan(args: &PrintPlanArgs) -> Result<u8> {
     if args.schema {
         stdout::print(&Plan::schema());
         return Ok(exit::VALID);
     }
     let (as_toml, program, args) = (args.toml, &args.program, &args.plan_args);
-    let seed = args.seed.map_or_else(draw_seed, Ok)?;
-    let plan = args.plan(seed)?;
-    program.of(&plan.system)?;
-    args.say_length(&plan);
-    args.say_short_faults(&plan);
-    args.say_left_out(&plan);
-    say_doubts(&plan);
+    let seed = args.seed.map_or_else(random_seed, Ok)?;
+    let plan = args.generate_plan(seed)?;
+    program.named_program(&plan.system)?;
+    args.print_expected_duration(&plan);
+    args.warn_about_short_faults(&plan);
+    args.explain_omitted_kinds(&plan);
+    print_plan_warnings(&plan);
     stdout::print(&if as_toml { plan.to_toml() } else { plan.to_json() });
     Ok(exit::VALID)
 }

@@ -12,23 +12,25 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use squall_checker::check::{AvailableTraces, CheckOptions, CheckResult, check_history_with};
 use squall_checker::formats::interpret::with_returned_elements;
 use squall_checker::history::History;
-use squall_checker::history::parts::{cover, parts};
-use squall_checker::judge::{Judgement, Judging, Traces, judge_with};
-use squall_checker::linearizability::{ObjectProof, Proved, replay};
+use squall_checker::history::parts::{covers_all_operations, workload_parts};
+use squall_checker::linearizability::{ObjectProof, ProofConclusion, replay};
 use squall_checker::model::ModelChoice;
-use squall_checker::transactions::data::Transactions;
-use squall_checker::transactions::{Level, LevelProof, all_of, replay as replay_level};
+use squall_checker::transactions::data::TxnHistory;
+use squall_checker::transactions::{
+    IsolationLevel, LevelProof, extract_transactions, replay as replay_level,
+};
 use squall_checker::verdict::Verdict;
 
-use super::proof_gaps::{gaps, left_out_of_transactions};
+use super::proof_gaps::{coverage_gaps, transaction_gap};
 use crate::codec;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
-use crate::plan::PROMISES;
+use crate::plan::GUARANTEED_LEVEL_FIELD;
+use crate::report::formatting::{escape_text, plural};
 use crate::report::stdout;
-use crate::report::words::{plural, shown};
 
 /// Format version of proof files.
 const FORMAT: u32 = 1;
@@ -44,9 +46,9 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The first line of a proof file.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Header {
+struct ProofHeader {
     squall_proof: u32,
-    history: HistoryName,
+    history: HistoryFingerprint,
     /// Name of the model that the history was checked against.
     model: String,
     /// Number of lines that follow, one per object.
@@ -59,7 +61,7 @@ struct Header {
 
 /// Identifies the history that a proof belongs to. Guards against mix-ups, not against forgery.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct HistoryName {
+struct HistoryFingerprint {
     /// Size of the history file.
     bytes: u64,
     /// The file's 64-bit FNV-1a hash, as 16 hexadecimal digits.
@@ -68,8 +70,8 @@ struct HistoryName {
     operations: usize,
 }
 
-impl HistoryName {
-    fn of(path: &Path, history: &History) -> Result<HistoryName> {
+impl HistoryFingerprint {
+    fn compute(path: &Path, history: &History) -> Result<HistoryFingerprint> {
         let unreadable = || format!("cannot reread `{}`", path.display());
         let mut file = File::open(path).with_context(unreadable)?;
         let (mut bytes, mut hash) = (0_u64, 0xcbf2_9ce4_8422_2325_u64);
@@ -84,7 +86,7 @@ impl HistoryName {
                 hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
             }
         }
-        Ok(HistoryName {
+        Ok(HistoryFingerprint {
             bytes,
             fnv1a64: format!("{hash:016x}"),
             operations: history.operations.len(),
@@ -94,7 +96,7 @@ impl HistoryName {
 
 /// The proof of one workload's verdict.
 #[derive(Debug, Serialize, Deserialize)]
-struct Section {
+struct WorkloadProof {
     /// Name of the model that the workload was checked against.
     model: String,
     /// The model that the user named, as in [`ProofHeader`].
@@ -104,70 +106,88 @@ struct Section {
     proofs: Vec<Box<RawValue>>,
 }
 
-impl Section {
+impl WorkloadProof {
     /// Builds the proofs for every object of a checked history. Invariant models, which do not
     /// order operations, have no proofs.
-    fn of(history: &History, judgement: &Judgement, judging: &Judging<'_>) -> Section {
-        if let Some(levels) = &judgement.levels {
-            let named = judging.model.map(|model| model.name().to_owned());
-            return Section { model: ISOLATION.into(), named, proofs: raw(&levels.proofs()) };
+    fn from_result(
+        history: &History,
+        result: &CheckResult,
+        check_options: &CheckOptions<'_>,
+    ) -> WorkloadProof {
+        if let Some(levels) = &result.levels {
+            let named = check_options.model.map(|model| model.name().to_owned());
+            return WorkloadProof {
+                model: ISOLATION.into(),
+                named,
+                proofs: to_raw_json(&levels.proofs()),
+            };
         }
-        let (examination, options) = (&judgement.examination, &judging.options);
-        let model = examination.model;
-        let section = |proofs| Section { model: model.name().into(), named: None, proofs };
+        let (checked, options) = (&result.examination, &check_options.options);
+        let model = checked.model;
+        let section = |proofs| WorkloadProof { model: model.name().into(), named: None, proofs };
         if model.is_invariant() {
             return section(Vec::new());
         }
-        let returned = as_judged(history, model);
+        let returned = rewritten_history(history, model);
         let history = returned.as_ref().unwrap_or(history);
-        let of_objects = |objects: &[_]| ObjectProof::of_all(history, model, objects, options);
-        let mut proofs = of_objects(&examination.objects);
+        let prove_objects =
+            |objects: &[_]| ObjectProof::from_results(history, model, objects, options);
+        let mut proofs = prove_objects(&checked.objects);
         // The result may come from another interpretation with the same verdict, such as a register
         // whose initial value is the first value read. The proof must fit the history as it is
         // reread.
         if replay(history, model, &proofs).is_err() {
-            let judging = Judging { model: Some(model), options: *options };
-            proofs =
-                of_objects(&judge_with(history, Traces::Missing, &judging).examination.objects);
+            let check_options = CheckOptions { model: Some(model), options: *options };
+            proofs = prove_objects(
+                &check_history_with(history, AvailableTraces::Missing, &check_options)
+                    .examination
+                    .objects,
+            );
         }
-        section(raw(&proofs))
+        section(to_raw_json(&proofs))
     }
 }
 
-fn raw(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
-    let raw = |proof| RawValue::from_string(codec::json(proof)).expect("it was written as JSON");
+fn to_raw_json(proofs: &[impl Serialize]) -> Vec<Box<RawValue>> {
+    let raw = |proof| RawValue::from_string(codec::to_json(proof)).expect("it was written as JSON");
     proofs.iter().map(raw).collect()
 }
 
 /// Splits a multi-workload history into the workloads for which the store declares a guarantee.
 /// Returns `None` unless every operation belongs to a workload.
-fn workloads(history: &History) -> Option<Vec<(String, History)>> {
-    let parts = parts(history.header.as_ref()?).filter(|parts| cover(parts, history))?;
-    let promised = parts.into_iter().filter(|part| !part.unpromised);
-    let all = promised.map(|part| (part.workload.clone(), part.of(history)));
-    Some(all.filter(|(_, own)| !own.operations.is_empty()).collect())
+fn split_workloads(history: &History) -> Option<Vec<(String, History)>> {
+    let parts = workload_parts(history.header.as_ref()?)
+        .filter(|parts| covers_all_operations(parts, history))?;
+    let guaranteed = parts.into_iter().filter(|part| !part.unpromised);
+    let transactions =
+        guaranteed.map(|part| (part.workload.clone(), part.extract_history(history)));
+    Some(transactions.filter(|(_, own)| !own.operations.is_empty()).collect())
 }
 
 /// Writes a proof of every object's verdict in a checked history to `path`.
-pub(super) fn store(
+pub(super) fn write_proof(
     path: &Path,
     history_path: &Path,
     history: &History,
-    judgement: &Judgement,
-    judging: &Judging<'_>,
+    result: &CheckResult,
+    check_options: &CheckOptions<'_>,
 ) -> Result<()> {
-    let Section { model, named, proofs } = match workloads(history) {
+    let WorkloadProof { model, named, proofs } = match split_workloads(history) {
         Some(workloads) => {
-            let judging = Judging { model: None, options: judging.options };
-            let of = |(_, own): &(String, History)| {
-                Section::of(own, &judge_with(own, Traces::Missing, &judging), &judging)
+            let check_options = CheckOptions { model: None, options: check_options.options };
+            let prove_workload = |(_, own): &(String, History)| {
+                WorkloadProof::from_result(
+                    own,
+                    &check_history_with(own, AvailableTraces::Missing, &check_options),
+                    &check_options,
+                )
             };
-            let sections: Vec<Section> = workloads.iter().map(of).collect();
-            Section { model: WORKLOADS.into(), named: None, proofs: raw(&sections) }
+            let sections: Vec<WorkloadProof> = workloads.iter().map(prove_workload).collect();
+            WorkloadProof { model: WORKLOADS.into(), named: None, proofs: to_raw_json(&sections) }
         }
-        None => Section::of(history, judgement, judging),
+        None => WorkloadProof::from_result(history, result, check_options),
     };
-    if ModelChoice::named(&model).is_some_and(ModelChoice::is_invariant) {
+    if ModelChoice::from_name(&model).is_some_and(ModelChoice::is_invariant) {
         return Err(usage(
             format!(
                 "`--proof` is not supported for the model `{model}`, which checks invariants \
@@ -176,8 +196,12 @@ pub(super) fn store(
             "remove `--proof`; `squall check` prints the operations that demonstrate a violation",
         ));
     }
-    let (history, n_objects) = (HistoryName::of(history_path, history)?, proofs.len());
-    write(path, &Header { squall_proof: FORMAT, history, model, n_objects, named }, &proofs)
+    let (history, n_objects) = (HistoryFingerprint::compute(history_path, history)?, proofs.len());
+    write_proof_file(
+        path,
+        &ProofHeader { squall_proof: FORMAT, history, model, n_objects, named },
+        &proofs,
+    )
 }
 
 fn is_counter(model: &ModelChoice) -> bool {
@@ -186,15 +210,15 @@ fn is_counter(model: &ModelChoice) -> bool {
 
 /// Returns the history as the checker sees it if its elements are the values that additions
 /// returned, or `None` if it is checked unchanged.
-fn as_judged(history: &History, model: ModelChoice) -> Option<History> {
-    let may_be = !is_counter(&model) && ModelChoice::declared(history).is_none();
+fn rewritten_history(history: &History, model: ModelChoice) -> Option<History> {
+    let may_be = !is_counter(&model) && ModelChoice::from_header(history).is_none();
     may_be.then(|| with_returned_elements(history)).flatten()
 }
 
-fn write(path: &Path, header: &Header, proofs: &[impl Serialize]) -> Result<()> {
+fn write_proof_file(path: &Path, header: &ProofHeader, proofs: &[impl Serialize]) -> Result<()> {
     let written = File::create(path).map(BufWriter::new).and_then(|mut out| {
-        line(&mut out, header)?;
-        proofs.iter().try_for_each(|proof| line(&mut out, proof))?;
+        write_json_line(&mut out, header)?;
+        proofs.iter().try_for_each(|proof| write_json_line(&mut out, proof))?;
         out.flush()
     });
     written.map_err(|error| {
@@ -202,61 +226,61 @@ fn write(path: &Path, header: &Header, proofs: &[impl Serialize]) -> Result<()> 
     })
 }
 
-fn line(out: &mut impl Write, value: &impl Serialize) -> std::io::Result<()> {
-    writeln!(out, "{}", codec::json(value))
+fn write_json_line(out: &mut impl Write, value: &impl Serialize) -> std::io::Result<()> {
+    writeln!(out, "{}", codec::to_json(value))
 }
 
 /// Replays a proof against its history, prints the proven verdict and returns the exit code.
-pub(super) fn verify(
+pub(super) fn verify_proof(
     path: &Path,
     history_path: &Path,
-    reading: &HistoryArgs,
-    level: Option<Level>,
+    history_args: &HistoryArgs,
+    level: Option<IsolationLevel>,
 ) -> Result<u8> {
-    let (header, lines) = read(path)?;
-    if ModelChoice::named(&header.model).is_none()
+    let (header, lines) = read_proof_file(path)?;
+    if ModelChoice::from_name(&header.model).is_none()
         && ![ISOLATION, WORKLOADS].contains(&&*header.model)
     {
-        return Err(wrong(path, 1, &format!("unknown model `{}`", header.model)));
+        return Err(invalid_proof_error(path, 1, &format!("unknown model `{}`", header.model)));
     }
-    let readings = history_file::understand(history_path, reading)?;
-    let history = &readings.main.history;
-    history_file::refuse_unportable(history, "a proof")?;
-    let name = HistoryName::of(history_path, history)?;
+    let interpretations = history_file::read_interpretations(history_path, history_args)?;
+    let history = &interpretations.main.history;
+    history_file::require_portable(history, "a proof")?;
+    let name = HistoryFingerprint::compute(history_path, history)?;
     if header.history != name {
         let what = format!(
             "the proof was written for a history with {} bytes, {} operations and checksum {}, \
              but `{}` has {} bytes, {} operations and checksum {}",
             header.history.bytes,
             header.history.operations,
-            shown(&header.history.fnv1a64),
+            escape_text(&header.history.fnv1a64),
             history_path.display(),
             name.bytes,
             name.operations,
             name.fnv1a64
         );
-        return Err(wrong(path, 1, &what));
+        return Err(invalid_proof_error(path, 1, &what));
     }
-    let begins_empty = readings.initial_is_known;
+    let begins_empty = interpretations.initial_is_known;
     let (mut verdict, mut what) = if header.model == WORKLOADS {
         replay_workloads(path, history, level, &lines)?
     } else {
-        let said = (header.model.as_str(), header.named.as_deref());
-        replay_one(path, (history, begins_empty), said, level, &lines)?
+        let model_names = (header.model.as_str(), header.named.as_deref());
+        replay_workload(path, (history, begins_empty), model_names, level, &lines)?
     };
     if verdict != Verdict::Invalid {
-        let model = ModelChoice::named(header.named.as_ref().unwrap_or(&header.model));
-        for gap in gaps(&readings, model, level) {
+        let model = ModelChoice::from_name(header.named.as_ref().unwrap_or(&header.model));
+        for gap in coverage_gaps(&interpretations, model, level) {
             verdict = Verdict::Unknown;
             what.push_str(&format!("\n  not covered by the proof: {gap}"));
         }
     }
-    let (word, code) = match verdict {
+    let (label, code) = match verdict {
         Verdict::Valid => ("PROVED VALID", exit::VALID),
         Verdict::Invalid => ("PROVED INVALID", exit::INVALID),
         _ => ("NOT PROVED", exit::UNKNOWN),
     };
-    stdout::print(&format!("{word}  {what}\n"));
+    stdout::print(&format!("{label}  {what}\n"));
     Ok(code)
 }
 
@@ -265,46 +289,59 @@ pub(super) fn verify(
 fn replay_workloads(
     path: &Path,
     history: &History,
-    level: Option<Level>,
+    level: Option<IsolationLevel>,
     lines: &[(u64, String)],
 ) -> Result<(Verdict, String)> {
-    let workloads = workloads(history).filter(|all| all.len() == lines.len() && !all.is_empty());
+    let workloads = split_workloads(history)
+        .filter(|transactions| transactions.len() == lines.len() && !transactions.is_empty());
     let workloads = workloads.ok_or_else(|| {
-        wrong(path, 1, "the workloads in the proof do not match the workloads in the history")
+        invalid_proof_error(
+            path,
+            1,
+            "the workloads in the proof do not match the workloads in the history",
+        )
     })?;
     let section = |(number, line): &(u64, String)| {
-        let said =
-            |error| wrong(path, *number, &format!("cannot parse the proof of a workload: {error}"));
-        serde_json::from_str::<Section>(line).map_err(said)
+        let detail = |error| {
+            invalid_proof_error(
+                path,
+                *number,
+                &format!("cannot parse the proof of a workload: {error}"),
+            )
+        };
+        serde_json::from_str::<WorkloadProof>(line).map_err(detail)
     };
     let sections = lines.iter().map(section).collect::<Result<Vec<_>>>()?;
     let (mut verdicts, mut what) = (Vec::new(), plural(lines.len() as u64, "workload"));
     for (number, ((name, own), section)) in (2..).zip(workloads.iter().zip(sections)) {
-        let declared = ModelChoice::declared(own).filter(|model| model.name() == section.model);
-        let (verdict, said) = match declared.filter(|model| model.is_invariant()) {
+        let declared = ModelChoice::from_header(own).filter(|model| model.name() == section.model);
+        let (verdict, detail) = match declared.filter(|model| model.is_invariant()) {
             // An invariant needs no search, so it is simply checked again.
             Some(model) => {
-                let judged = judge_with(own, Traces::Missing, &Judging::default());
-                let verdict = worst(judged.examination.objects.iter().map(|it| it.verdict()));
+                let result =
+                    check_history_with(own, AvailableTraces::Missing, &CheckOptions::default());
+                let verdict =
+                    combine_verdicts(result.examination.objects.iter().map(|it| it.verdict()));
                 (verdict, format!("rechecked the invariant of the model {}", model.name()))
             }
             None => {
-                let promised = own.header.as_ref().and_then(|header| header.extra.get(PROMISES));
-                let level = level.or_else(|| promised?.as_str()?.parse().ok());
+                let guaranteed =
+                    own.header.as_ref().and_then(|header| header.extra.get(GUARANTEED_LEVEL_FIELD));
+                let level = level.or_else(|| guaranteed?.as_str()?.parse().ok());
                 let proofs = section.proofs.iter().map(|proof| (number, proof.get().to_owned()));
-                let said = (section.model.as_str(), section.named.as_deref());
-                replay_one(path, (own, true), said, level, &proofs.collect::<Vec<_>>())?
+                let detail = (section.model.as_str(), section.named.as_deref());
+                replay_workload(path, (own, true), detail, level, &proofs.collect::<Vec<_>>())?
             }
         };
         verdicts.push(verdict);
-        what.push_str(&format!("\n  {}: {said}", shown(name)));
+        what.push_str(&format!("\n  {}: {detail}", escape_text(name)));
     }
-    Ok((worst(verdicts.into_iter()), what))
+    Ok((combine_verdicts(verdicts.into_iter()), what))
 }
 
 /// Returns invalid if any verdict is invalid, valid if there are verdicts and all are valid, and
 /// otherwise unknown.
-fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
+fn combine_verdicts(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
     let verdicts: Vec<Verdict> = verdicts.collect();
     if verdicts.contains(&Verdict::Invalid) {
         return Verdict::Invalid;
@@ -314,74 +351,77 @@ fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
 }
 
 /// Replays the proofs of one workload against the model that they name.
-fn replay_one(
+fn replay_workload(
     path: &Path,
     (history, begins_empty): (&History, bool),
     (name, named): (&str, Option<&str>),
-    level: Option<Level>,
+    level: Option<IsolationLevel>,
     lines: &[(u64, String)],
 ) -> Result<(Verdict, String)> {
-    let Some(model) = ModelChoice::named(name) else {
-        let all = all_of(history, begins_empty).ok_or_else(|| {
-            wrong(
+    let Some(model) = ModelChoice::from_name(name) else {
+        let transactions = extract_transactions(history, begins_empty).ok_or_else(|| {
+            invalid_proof_error(
                 path,
                 1,
                 "the proof is about transactions, but the history contains other kinds of \
                  operations",
             )
         })?;
-        let named = named.and_then(ModelChoice::named);
-        let of_store = (named == Some(ModelChoice::Kv)).then_some(Level::STRICT_SERIALIZABLE);
-        let all = match named.filter(is_counter) {
-            Some(model) => all.with_additions_as(model == ModelChoice::Counter),
-            None => all,
+        let named = named.and_then(ModelChoice::from_name);
+        let of_store =
+            (named == Some(ModelChoice::Kv)).then_some(IsolationLevel::STRICT_SERIALIZABLE);
+        let transactions = match named.filter(is_counter) {
+            Some(model) => transactions.with_increment_results(model == ModelChoice::Counter),
+            None => transactions,
         };
-        let (verdict, what) = replay_levels(path, &all, level.or(of_store), lines)?;
-        return Ok(match left_out_of_transactions(history, begins_empty) {
+        let (verdict, what) = replay_levels(path, &transactions, level.or(of_store), lines)?;
+        return Ok(match transaction_gap(history, begins_empty) {
             Some(gap) if verdict != Verdict::Invalid => {
                 (Verdict::Unknown, format!("{what}\n  not covered by the proof: {gap}"))
             }
             _ => (verdict, what),
         });
     };
-    let returned = as_judged(history, model);
-    let proofs: Vec<ObjectProof> = parsed(path, lines)?;
+    let returned = rewritten_history(history, model);
+    let proofs: Vec<ObjectProof> = parse_proofs(path, lines)?;
     let objects = plural(proofs.len() as u64, "object");
     let (verdict, what) = match replay(returned.as_ref().unwrap_or(history), model, &proofs) {
-        Ok(Proved::Valid) => (
+        Ok(ProofConclusion::Valid) => (
             Verdict::Valid,
             format!(
                 "{objects} checked against the model {name}: the proof gives a valid order for \
                  all operations"
             ),
         ),
-        Ok(Proved::Invalid(invalid)) => (
+        Ok(ProofConclusion::Invalid(invalid)) => (
             Verdict::Invalid,
             format!("{invalid} of {objects} not linearizable under the model {name}"),
         ),
-        Ok(Proved::Open(what)) => (Verdict::Unknown, what),
+        Ok(ProofConclusion::Open(what)) => (Verdict::Unknown, what),
         Err(error) => {
             // The header is line 1.
             let at = error.proof.and_then(|number| lines.get(number)).map_or(1, |(at, _)| *at);
-            return Err(wrong(path, at, &error.why));
+            return Err(invalid_proof_error(path, at, &error.why));
         }
     };
-    Ok((verdict, shown(&what).to_string()))
+    Ok((verdict, escape_text(&what).to_string()))
 }
 
 /// Replays proofs of isolation levels, and derives the verdict for the required `level`.
 fn replay_levels(
     path: &Path,
-    all: &Transactions,
-    level: Option<Level>,
+    transactions: &TxnHistory,
+    level: Option<IsolationLevel>,
     lines: &[(u64, String)],
 ) -> Result<(Verdict, String)> {
     let mut proved = Vec::new();
-    for ((number, _), proof) in lines.iter().zip(parsed::<LevelProof>(path, lines)?) {
-        let replayed = replay_level(all, &proof);
-        proved.push(replayed.map_err(|error| wrong(path, *number, &error.to_string()))?);
+    for ((number, _), proof) in lines.iter().zip(parse_proofs::<LevelProof>(path, lines)?) {
+        let replayed = replay_level(transactions, &proof);
+        proved.push(
+            replayed.map_err(|error| invalid_proof_error(path, *number, &error.to_string()))?,
+        );
     }
-    let holds = |wanted: Level| {
+    let holds = |wanted: IsolationLevel| {
         proved.iter().find_map(|&(level, holds)| match holds {
             true if level.implies(wanted) => Some(true),
             false if wanted.implies(level) => Some(false),
@@ -391,8 +431,8 @@ fn replay_levels(
     let verdict = match level.map(holds) {
         Some(Some(true)) => Verdict::Valid,
         Some(Some(false)) => Verdict::Invalid,
-        None if holds(Level::STRICT_SERIALIZABLE) == Some(true) => Verdict::Valid,
-        None if holds(Level::READ_COMMITTED) == Some(false) => Verdict::Invalid,
+        None if holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true) => Verdict::Valid,
+        None if holds(IsolationLevel::READ_COMMITTED) == Some(false) => Verdict::Invalid,
         _ => Verdict::Unknown,
     };
     let named = |wanted: bool| {
@@ -408,20 +448,31 @@ fn replay_levels(
 }
 
 /// Parses the lines after the header as proofs.
-fn parsed<T: for<'de> Deserialize<'de>>(path: &Path, lines: &[(u64, String)]) -> Result<Vec<T>> {
+fn parse_proofs<T: for<'de> Deserialize<'de>>(
+    path: &Path,
+    lines: &[(u64, String)],
+) -> Result<Vec<T>> {
     let parsed = lines.iter().map(|(number, line)| {
         codec::from_json(line).map_err(|error| {
-            wrong(path, *number, &format!("cannot parse the proof of an object: {error}"))
+            invalid_proof_error(
+                path,
+                *number,
+                &format!("cannot parse the proof of an object: {error}"),
+            )
         })
     });
     parsed.collect()
 }
 
-fn wrong(path: &Path, line: u64, what: &str) -> anyhow::Error {
+fn invalid_proof_error(path: &Path, line: u64, reason: &str) -> anyhow::Error {
     let hint =
         "verify a proof against the history file that it was written for, with the same options";
     usage(
-        format!("`{}`, line {line}: this proof is not valid: {}", path.display(), shown(what)),
+        format!(
+            "`{}`, line {line}: this proof is not valid: {}",
+            path.display(),
+            escape_text(reason)
+        ),
         hint,
     )
 }
@@ -429,21 +480,22 @@ fn wrong(path: &Path, line: u64, what: &str) -> anyhow::Error {
 /// Maximum length of a proof line, enough to order about 25 million operations on one key.
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
-fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {
+fn read_proof_file(path: &Path) -> Result<(ProofHeader, Vec<(u64, String)>)> {
     let file = File::open(path)
         .map_err(|error| usage(format!("cannot read `{}`: {error}", path.display()), ""))?;
     let (mut source, mut number) = (BufReader::with_capacity(READ_BYTES, file), 0);
     let mut next = || -> Result<Option<(u64, String)>> {
         number += 1;
         let line = codec::read_line(&mut source, LINE_BYTES_MAX);
-        let line = line.map_err(|error| wrong(path, number, &error.to_string()))?;
+        let line = line.map_err(|error| invalid_proof_error(path, number, &error.to_string()))?;
         Ok(line.map(|line| (number, line)))
     };
-    let (_, first) = next()?.ok_or_else(|| wrong(path, 1, "the file is empty"))?;
-    let header: Header = codec::from_json(&first)
-        .map_err(|error| wrong(path, 1, &format!("cannot parse the header: {error}")))?;
+    let (_, first) = next()?.ok_or_else(|| invalid_proof_error(path, 1, "the file is empty"))?;
+    let header: ProofHeader = codec::from_json(&first).map_err(|error| {
+        invalid_proof_error(path, 1, &format!("cannot parse the header: {error}"))
+    })?;
     if header.squall_proof != FORMAT {
-        return Err(wrong(
+        return Err(invalid_proof_error(
             path,
             1,
             &format!(
@@ -457,7 +509,7 @@ fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {
         if proofs.len() == header.n_objects {
             let what =
                 format!("the header declares {} objects, but the file contains more", proofs.len());
-            return Err(wrong(path, number, &what));
+            return Err(invalid_proof_error(path, number, &what));
         }
         proofs.push((number, line));
     }
@@ -467,7 +519,7 @@ fn read(path: &Path) -> Result<(Header, Vec<(u64, String)>)> {
             header.n_objects,
             proofs.len()
         );
-        return Err(wrong(path, 1, &what));
+        return Err(invalid_proof_error(path, 1, &what));
     }
     Ok((header, proofs))
 }

@@ -9,29 +9,29 @@ use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
 use super::exact;
-use crate::campaign::fuzz::known::{Known, List};
-use crate::campaign::replay::levels::{self, Level};
-use crate::campaign::replay::recall::{Broken, Recalled};
-use crate::campaign::{ChildRun, Order, Trials};
-use crate::exact::Recording;
+use crate::campaign::fuzz::known::{KnownFailure, KnownFailureList};
+use crate::campaign::replay::levels::{self, ReplayLevel};
+use crate::campaign::replay::original::{OriginalRun, OriginalViolation};
+use crate::campaign::{ChildRun, ChildRunSpec, Reproducer};
+use crate::exact::ExactRecording;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::options::upgrade;
 use crate::plan::Plan;
-use crate::report::hints::pasted;
+use crate::report::formatting::confidence_interval;
+use crate::report::hints::shell_quote_path;
 use crate::report::stdout;
-use crate::report::words::confidence_interval;
-use crate::results::left::{Finding, Left};
-use crate::results::{Input, RunFolder, stored};
-use crate::statistics::{runs_to_refute, wilson};
-use crate::supervise::Signals;
+use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
+use crate::results::{CheckInput, RunDirectory, versioned_json};
+use crate::statistics::{runs_to_refute, wilson_interval};
+use crate::supervise::SignalReceiver;
 
 /// Default maximum number of attempts with `--until-fail`.
-const TRIES_USUAL: u32 = 1_000;
+const DEFAULT_ATTEMPTS: u32 = 1_000;
 
 /// Default number of runs for measuring a reproduction rate.
-const RUNS_USUAL: u32 = 20;
+const DEFAULT_RUNS: u32 = 20;
 
 /// What `squall replay` takes.
 #[derive(Debug, clap::Args)]
@@ -54,7 +54,7 @@ pub(super) struct ReplayArgs {
     /// How to replay the original run's faults: when each fault starts, and which nodes it targets
     /// [default: `recorded`; with `--fixed`, the level at which the failure rate was measured]
     #[arg(long, value_name = "LEVEL", value_enum)]
-    level: Option<Level>,
+    level: Option<ReplayLevel>,
 
     /// Verify a fix: rerun until enough runs have passed to show, with 95 % confidence, that the
     /// failure rate is lower than before the fix. RATE is the rate before the fix as FAILURES/RUNS,
@@ -66,7 +66,7 @@ pub(super) struct ReplayArgs {
         require_equals = true,
         conflicts_with_all = ["runs", "until_fail"]
     )]
-    fixed: Option<Option<Measured>>,
+    fixed: Option<Option<MeasuredRate>>,
 
     /// Replay a run recorded with `squall run --exact`, byte for byte. If the run was not recorded
     /// that way, rerun its plan in a QEMU virtual machine and record the new run; add
@@ -109,39 +109,39 @@ pub(super) struct ReplayArgs {
 }
 
 /// Name of the field that holds the format version of `rate.json`.
-const RATE: &str = "squall_rate";
+const RATE_FORMAT_FIELD: &str = "squall_rate";
 
 /// A measured reproduction rate, stored as `rate.json` in the run directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct Measured {
+struct MeasuredRate {
     hits: u32,
     runs: u32,
     /// Replay level at which the rate was measured.
-    level: Option<Level>,
+    level: Option<ReplayLevel>,
 }
 
-impl std::str::FromStr for Measured {
+impl std::str::FromStr for MeasuredRate {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Measured, String> {
+    fn from_str(text: &str) -> Result<MeasuredRate, String> {
         let rate = text
             .split_once('/')
             .and_then(|(hits, runs)| Some((hits.parse::<u32>().ok()?, runs.parse::<u32>().ok()?)));
         let rate = rate.filter(|(hits, runs)| (1..=*runs).contains(hits));
         let (hits, runs) =
             rate.ok_or("expected FAILURES/RUNS with at least one failure, such as 9/20")?;
-        Ok(Measured { hits, runs, level: None })
+        Ok(MeasuredRate { hits, runs, level: None })
     }
 }
 
 /// Replays a run. Returns 1 if any violation occurred, or 2 if none did but parts of the run could
 /// not be replayed.
-pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
-    let input = history_file::open(&args.input, &args.out)?;
+pub(super) fn run_replay(args: &ReplayArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.input, &args.out)?;
     if args.exact
         && !args.until_fail
-        && let Some(folder) = input.folder()
-        && let Some(recording) = Recording::of(folder)?
+        && let Some(dir) = input.run_dir()
+        && let Some(recording) = ExactRecording::load(dir)?
     {
         if !args.with.is_empty() || args.program.program.is_some() {
             return Err(usage(
@@ -152,10 +152,14 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
         }
         let out = &args.out;
         return match (args.at, args.branch, args.gdb) {
-            (Some(at_ms), Some(count), _) => exact::branches(folder, &recording, out, at_ms, count),
-            (Some(at_ms), _, Some(port)) => exact::hold(folder, &recording, out, at_ms, port),
+            (Some(at_ms), Some(count), _) => {
+                exact::run_branches(dir, &recording, out, at_ms, count)
+            }
+            (Some(at_ms), _, Some(port)) => {
+                exact::hold_for_debugger(dir, &recording, out, at_ms, port)
+            }
             (at_ms, _, _) => {
-                exact::play(folder.clone(), &recording, out, args.runs.unwrap_or(1), at_ms)
+                exact::replay_recording(dir.clone(), &recording, out, args.runs.unwrap_or(1), at_ms)
             }
         };
     }
@@ -165,34 +169,34 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
             "record the run with `squall replay RUN --exact`, then use `--at` on the new run",
         ));
     }
-    let mut recalled = Recalled::of(&input, &args.history, &args.with)?;
-    recalled.heed_cluster_file(args.fixed.is_some())?;
+    let mut original = OriginalRun::load(&input, &args.history, &args.with)?;
+    original.sync_cluster_file(args.fixed.is_some())?;
     // A corpus plan belongs to a known failure from an earlier campaign.
-    let known = List::of_plan(&input.history());
-    let of_known = || {
-        let (_, Known { hits, runs, .. }) = known.as_ref()?;
-        Some(Measured { hits: *hits, runs: *runs, level: None })
+    let known = KnownFailureList::find_for_plan(&input.history());
+    let corpus_rate = || {
+        let (_, KnownFailure { hits, runs, .. }) = known.as_ref()?;
+        Some(MeasuredRate { hits: *hits, runs: *runs, level: None })
     };
     let before = match args.fixed {
-        Some(None) if known.is_some() => of_known(),
-        rate => rate.map(|rate| old_rate(rate, &input, &args.out)).transpose()?,
+        Some(None) if known.is_some() => corpus_rate(),
+        rate => rate.map(|rate| rate_before_fix(rate, &input, &args.out)).transpose()?,
     };
-    let level = args.level.or(before.and_then(|rate| rate.level)).unwrap_or(Level::Recorded);
-    let plan = levels::plan(level, &recalled.plan, &input, &args.history)?;
+    let level = args.level.or(before.and_then(|rate| rate.level)).unwrap_or(ReplayLevel::Recorded);
+    let plan = levels::plan_for_level(level, &original.plan, &input, &args.history)?;
     if args.print_plan {
         stdout::print(&plan.to_json());
         return Ok(exit::VALID);
     }
-    recalled.left_out.iter().for_each(|what| {
-        stdout::note(&format!("the replay differs from the original run: {what}"))
+    original.omissions.iter().for_each(|what| {
+        stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
-    if level == Level::Simulator {
-        let wanted = Broken::in_run(&input, &args.history)?;
-        return levels::simulate(&plan, wanted.as_ref(), args.runs.unwrap_or(100));
+    if level == ReplayLevel::Simulator {
+        let target = OriginalViolation::from_run(&input, &args.history)?;
+        return levels::replay_in_simulator(&plan, target.as_ref(), args.runs.unwrap_or(100));
     }
     if args.exact {
-        let program = recalled.program_to_test(&args.program)?;
-        let wish = exact::Wish { plan, program, faults: None, out: &args.out };
+        let program = original.program_to_test(&args.program)?;
+        let request = exact::RecordRequest { plan, program, faults: None, out: &args.out };
         if !args.until_fail {
             if args.runs.is_some() {
                 return Err(usage(
@@ -200,58 +204,67 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<u8> {
                     "record the run with `squall replay RUN --exact`, or add `--until-fail`",
                 ));
             }
-            return exact::run(wish);
+            return exact::record_and_check(request);
         }
-        let wanted = Broken::in_run(&input, &args.history)?.map(|broken| broken.rule);
-        let most = args.runs.unwrap_or(TRIES_USUAL);
-        return exact::until_fail(wish, wanted.as_deref(), most);
+        let target =
+            OriginalViolation::from_run(&input, &args.history)?.map(|violation| violation.rule);
+        let max_runs = args.runs.unwrap_or(DEFAULT_ATTEMPTS);
+        return exact::record_until_violation(request, target.as_deref(), max_runs);
     }
-    let mut words = recalled.program(&args.program, &input)?;
-    let upgrade = input.folder().map(upgrade::words_of).unwrap_or_default();
-    words.extend(upgrade.into_iter().map(OsString::from));
-    let mut again = Again { args, plan, words, level, wanted: None, signals: None };
-    if level == Level::Best {
-        let broken = Broken::expected(&input, &args.history)?;
-        let group = broken.group(&recalled.plan);
-        let mut trials = Trials::new(&args.out, again.words.clone(), group)?;
-        let best = levels::best(&recalled.plan, &input, &args.history, &mut trials)?;
+    let mut run_args = original.program_args(&args.program, &input)?;
+    let upgrade = input.run_dir().map(upgrade::upgrade_args_for_replay).unwrap_or_default();
+    run_args.extend(upgrade.into_iter().map(OsString::from));
+    let mut replay =
+        ReplaySession { args, plan, run_args, level, target_rule: None, signals: None };
+    if level == ReplayLevel::Best {
+        let violation = OriginalViolation::require_from_run(&input, &args.history)?;
+        let group = violation.group(&original.plan);
+        let mut reproducer = Reproducer::new(&args.out, replay.run_args.clone(), group)?;
+        let best = levels::find_best_level(&original.plan, &input, &args.history, &mut reproducer)?;
         let Some((level, plan)) = best else { return Ok(exit::INTERRUPTED) };
-        stdout::note(&format!(
+        stdout::print_note(&format!(
             "selected `--level {level}`; starting new runs to measure how often it reproduces the \
              violation"
         ));
-        again = Again { level, plan, signals: Some(trials.into_signals()), ..again };
+        replay = ReplaySession { level, plan, signals: Some(reproducer.into_signals()), ..replay };
     }
     if let Some(before) = before {
-        let (least, _) = wilson(before.hits, before.runs);
-        let needed = known.as_ref().map(|(_, known)| known.needed());
-        let code = again.refute(before, needed.unwrap_or_else(|| runs_to_refute(least)))?;
+        let (least, _) = wilson_interval(before.hits, before.runs);
+        let needed = known.as_ref().map(|(_, known)| known.clean_runs_needed());
+        let code = replay.verify_fix(before, needed.unwrap_or_else(|| runs_to_refute(least)))?;
         if let (exit::VALID, Some((list, known))) = (code, &known) {
-            list.settle(&known.name)?;
-            stdout::note("this failure is now marked as fixed in the corpus");
+            list.mark_fixed(&known.name)?;
+            stdout::print_note("this failure is now marked as fixed in the corpus");
         }
         return Ok(code);
     }
     let is_single = !args.until_fail && args.runs.unwrap_or(1) == 1;
-    if is_single && args.level != Some(Level::Best) {
-        return again.once();
+    if is_single && args.level != Some(ReplayLevel::Best) {
+        return replay.run_once();
     }
-    again.wanted = Broken::in_run(&input, &args.history)?.map(|broken| broken.rule);
-    again.measure(&input, recalled.left_out.is_empty())
+    replay.target_rule =
+        OriginalViolation::from_run(&input, &args.history)?.map(|violation| violation.rule);
+    replay.measure_rate(&input, original.omissions.is_empty())
 }
 
 /// Returns the failure rate before a fix: the one given, or else the last one measured.
-fn old_rate(given: Option<Measured>, input: &Input, out: &Path) -> Result<Measured> {
-    let kept = |run: &RunFolder| stored::read::<Measured>(&run.rate(), RATE).ok()?;
-    let rate = given.or_else(|| kept(input.folder()?));
+fn rate_before_fix(
+    given: Option<MeasuredRate>,
+    input: &CheckInput,
+    out: &Path,
+) -> Result<MeasuredRate> {
+    let saved_rate = |run: &RunDirectory| {
+        versioned_json::read::<MeasuredRate>(&run.reproduction_rate(), RATE_FORMAT_FIELD).ok()?
+    };
+    let rate = given.or_else(|| saved_rate(input.run_dir()?));
     rate.filter(|rate| rate.hits > 0).ok_or_else(|| {
         // `latest` changes with every replay, so suggest the newest run that has a rate.
-        let is_measured = |run: &RunFolder| kept(run).is_some_and(|rate| rate.hits > 0);
-        let hint = match RunFolder::newest(out, is_measured) {
+        let is_measured = |run: &RunDirectory| saved_rate(run).is_some_and(|rate| rate.hits > 0);
+        let hint = match RunDirectory::find_newest(out, is_measured) {
             Some(run) => format!(
                 "a failure rate was measured for a different run; if you meant that run, use \
                  `squall replay {} --fixed`",
-                pasted(run.root())
+                shell_quote_path(run.root())
             ),
             None => {
                 "measure the rate on the unfixed version with `squall replay RUN --runs 20`, or \
@@ -267,54 +280,55 @@ fn old_rate(given: Option<Measured>, input: &Input, out: &Path) -> Result<Measur
 }
 
 /// The plan and settings for the repeated runs of one replay.
-struct Again<'a> {
+struct ReplaySession<'a> {
     args: &'a ReplayArgs,
     plan: Plan,
     /// Extra arguments passed to every run.
-    words: Vec<OsString>,
-    level: Level,
+    run_args: Vec<OsString>,
+    level: ReplayLevel,
     /// The rule that the original run violated, if any.
-    wanted: Option<String>,
-    signals: Option<Signals>,
+    target_rule: Option<String>,
+    signals: Option<SignalReceiver>,
 }
 
-impl Again<'_> {
+impl ReplaySession<'_> {
     /// Executes one run, which prints its own verdict, and returns its exit code.
-    fn once(&mut self) -> Result<u8> {
-        let signals = self.signals()?;
-        let ended = self.start(None)?.wait(&signals)?;
+    fn run_once(&mut self) -> Result<u8> {
+        let signals = self.take_signals()?;
+        let ended = self.spawn_run(None)?.wait(&signals)?;
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
         Ok(code.unwrap_or(exit::HARNESS_ERROR))
     }
 
     /// Executes many runs and prints how often the violation reproduced.
-    fn measure(&mut self, input: &Input, is_whole: bool) -> Result<u8> {
-        let usual = if self.args.until_fail { TRIES_USUAL } else { RUNS_USUAL };
-        let most = self.args.runs.unwrap_or(usual);
-        let wanted = self.wanted.clone();
-        let (signals, silence) = (self.signals()?, self.silence()?);
-        let mut seen = Seen::default();
-        for number in 1..=most {
-            if self.start(Some(&silence))?.wait(&signals)?.interrupted {
-                stdout::print(&seen.text(wanted.as_deref()));
-                let is_found = seen.hits + seen.others > 0;
+    fn measure_rate(&mut self, input: &CheckInput, is_faithful: bool) -> Result<u8> {
+        let default_runs = if self.args.until_fail { DEFAULT_ATTEMPTS } else { DEFAULT_RUNS };
+        let max_runs = self.args.runs.unwrap_or(default_runs);
+        let target_rule = self.target_rule.clone();
+        let (signals, null_output) = (self.take_signals()?, self.open_null_output()?);
+        let mut tally = ReplayTally::default();
+        for number in 1..=max_runs {
+            if self.spawn_run(Some(&null_output))?.wait(&signals)?.interrupted {
+                stdout::print(&tally.describe(target_rule.as_deref()));
+                let is_found = tally.hits + tally.others > 0;
                 return Ok(if is_found { exit::INVALID } else { exit::INTERRUPTED });
             }
-            let is_hit = seen.take(Left::by_last_run_in(&self.args.out), wanted.as_deref());
-            stdout::note(&format!(
-                "finished run {number} of {most}; runs that reproduced the violation so far: {}",
-                seen.hits
+            let is_hit = tally
+                .record_run(SavedVerdict::from_latest_run(&self.args.out), target_rule.as_deref());
+            stdout::print_note(&format!(
+                "finished run {number} of {max_runs}; runs that reproduced the violation so far: {}",
+                tally.hits
             ));
             if is_hit && self.args.until_fail {
                 stdout::print(&format!("reproduced the violation in run {number}\n"));
                 return Ok(exit::INVALID);
             }
         }
-        stdout::print(&seen.text(wanted.as_deref()));
+        stdout::print(&tally.describe(target_rule.as_deref()));
         if !self.args.until_fail {
-            self.keep(input, &seen);
+            self.save_rate(input, &tally);
         }
-        Ok(match (seen.hits + seen.others, is_whole && seen.decided > 0) {
+        Ok(match (tally.hits + tally.others, is_faithful && tally.decided > 0) {
             (0, true) => exit::VALID,
             (0, false) => exit::UNKNOWN,
             _ => exit::INVALID,
@@ -322,47 +336,49 @@ impl Again<'_> {
     }
 
     /// Saves the measured rate for a later `--fixed`.
-    fn keep(&self, input: &Input, seen: &Seen) {
-        let Some(folder) = input.folder() else { return };
-        let rate = Measured { hits: seen.hits, runs: seen.decided, level: Some(self.level) };
-        if let Err(error) = stored::write(&folder.rate(), RATE, &rate) {
-            stdout::note(&format!("cannot save the failure rate: {error}"));
+    fn save_rate(&self, input: &CheckInput, tally: &ReplayTally) {
+        let Some(dir) = input.run_dir() else { return };
+        let rate = MeasuredRate { hits: tally.hits, runs: tally.decided, level: Some(self.level) };
+        if let Err(error) =
+            versioned_json::write(&dir.reproduction_rate(), RATE_FORMAT_FIELD, &rate)
+        {
+            stdout::print_note(&format!("cannot save the failure rate: {error}"));
         }
     }
 
     /// Runs until `needed` valid runs rule out the old failure rate, or a violation occurs. A run
     /// is valid only if its faults took effect.
-    fn refute(&mut self, before: Measured, wanted: u32) -> Result<u8> {
-        let (signals, silence) = (self.signals()?, self.silence()?);
-        let (mut valid, mut others) = (0, 0);
-        while valid < wanted && others < wanted + 10 {
-            if self.start(Some(&silence))?.wait(&signals)?.interrupted {
+    fn verify_fix(&mut self, before: MeasuredRate, needed: u32) -> Result<u8> {
+        let (signals, null_output) = (self.take_signals()?, self.open_null_output()?);
+        let (mut valid, mut inconclusive) = (0, 0);
+        while valid < needed && inconclusive < needed + 10 {
+            if self.spawn_run(Some(&null_output))?.wait(&signals)?.interrupted {
                 stdout::print(&format!(
-                    "interrupted: no violation in {valid} of the {wanted} runs needed to confirm \
+                    "interrupted: no violation in {valid} of the {needed} runs needed to confirm \
                      the fix\n"
                 ));
                 return Ok(exit::INTERRUPTED);
             }
-            let left = Left::by_last_run_in(&self.args.out);
-            match left.as_ref().map(|left| left.verdict) {
+            let stored = SavedVerdict::from_latest_run(&self.args.out);
+            match stored.as_ref().map(|stored| stored.verdict) {
                 Some(Verdict::Invalid) => {
-                    let broken = left.iter().flat_map(Left::violations).next();
-                    let message = broken.map_or("", |broken| &broken.message);
-                    let number = valid + others + 1;
+                    let violation = stored.iter().flat_map(SavedVerdict::violations).next();
+                    let message = violation.map_or("", |violation| &violation.message);
+                    let number = valid + inconclusive + 1;
                     stdout::print(&format!(
                         "not fixed: run {number} found a violation: {message}\n"
                     ));
                     return Ok(exit::INVALID);
                 }
                 Some(Verdict::Valid) => valid += 1,
-                _ => others += 1,
+                _ => inconclusive += 1,
             }
-            stdout::note(&format!("{valid} of {wanted} valid runs"));
+            stdout::print_note(&format!("{valid} of {needed} valid runs"));
         }
-        let Measured { hits, runs, .. } = before;
-        if valid < wanted {
+        let MeasuredRate { hits, runs, .. } = before;
+        if valid < needed {
             stdout::print(&format!(
-                "cannot confirm the fix: {others} runs were inconclusive, and only {valid} were \
+                "cannot confirm the fix: {inconclusive} runs were inconclusive, and only {valid} were \
                  valid\n"
             ));
             return Ok(exit::UNKNOWN);
@@ -374,21 +390,24 @@ impl Again<'_> {
         Ok(exit::VALID)
     }
 
-    fn start(&self, says: Option<&std::fs::File>) -> Result<ChildRun> {
-        let says = says
+    fn spawn_run(&self, output: Option<&std::fs::File>) -> Result<ChildRun> {
+        let output = output
             .map(std::fs::File::try_clone)
             .transpose()
             .context("cannot redirect the run's output")?;
-        let (plan, words) = (Some(self.plan.to_json()), self.words.clone());
-        ChildRun::start(&self.args.out, Order { plan, words, says, ..Order::default() })
+        let (plan, run_args) = (Some(self.plan.to_json()), self.run_args.clone());
+        ChildRun::spawn(
+            &self.args.out,
+            ChildRunSpec { plan, args: run_args, log_file: output, ..ChildRunSpec::default() },
+        )
     }
 
-    fn signals(&mut self) -> Result<Signals> {
-        self.signals.take().map_or_else(Signals::take, Ok)
+    fn take_signals(&mut self) -> Result<SignalReceiver> {
+        self.signals.take().map_or_else(SignalReceiver::install, Ok)
     }
 
     /// Creates the results directory, and opens `/dev/null` for discarding the runs' output.
-    fn silence(&self) -> Result<std::fs::File> {
+    fn open_null_output(&self) -> Result<std::fs::File> {
         let out: &Path = &self.args.out;
         std::fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
         std::fs::File::options().write(true).open("/dev/null").context("cannot open /dev/null")
@@ -397,7 +416,7 @@ impl Again<'_> {
 
 /// Counts the outcomes of the replayed runs.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct ReplayTally {
     hits: u32,
     /// Number of runs that violated only other rules.
     others: u32,
@@ -406,21 +425,21 @@ struct Seen {
     undecided: u32,
 }
 
-impl Seen {
+impl ReplayTally {
     /// Records a run's stored verdict. Returns whether it violated `target_rule`, or any rule if
     /// `None`.
-    fn take(&mut self, left: Option<Left>, wanted: Option<&str>) -> bool {
-        let rules: Vec<String> = left
+    fn record_run(&mut self, stored: Option<SavedVerdict>, target_rule: Option<&str>) -> bool {
+        let rules: Vec<String> = stored
             .iter()
-            .flat_map(Left::violations)
-            .map(|finding: &Finding| finding.rule.clone())
+            .flat_map(SavedVerdict::violations)
+            .map(|finding: &SavedFinding| finding.rule.clone())
             .collect();
-        let is_hit = match wanted {
-            Some(wanted) => rules.iter().any(|rule| rule == wanted),
+        let is_hit = match target_rule {
+            Some(target_rule) => rules.iter().any(|rule| rule == target_rule),
             None => !rules.is_empty(),
         };
-        let is_decided =
-            left.is_some_and(|left| matches!(left.verdict, Verdict::Valid | Verdict::Invalid));
+        let is_decided = stored
+            .is_some_and(|stored| matches!(stored.verdict, Verdict::Valid | Verdict::Invalid));
         self.hits += u32::from(is_hit);
         self.others += u32::from(!is_hit && !rules.is_empty());
         self.decided += u32::from(is_decided);
@@ -428,9 +447,9 @@ impl Seen {
         is_hit
     }
 
-    fn text(&self, wanted: Option<&str>) -> String {
-        let interval = confidence_interval(wilson(self.hits, self.decided));
-        let what = match wanted {
+    fn describe(&self, target_rule: Option<&str>) -> String {
+        let interval = confidence_interval(wilson_interval(self.hits, self.decided));
+        let what = match target_rule {
             Some(rule) => format!("the violation ({rule}) recurred"),
             None => "a violation occurred".to_owned(),
         };
@@ -449,8 +468,8 @@ impl Seen {
 mod tests {
     use super::*;
 
-    fn left(verdict: Verdict, rule: &str) -> Option<Left> {
-        let finding = Finding {
+    fn stored_verdict(verdict: Verdict, rule: &str) -> Option<SavedVerdict> {
+        let finding = SavedFinding {
             rule: rule.into(),
             verdict,
             class: None,
@@ -458,13 +477,13 @@ mod tests {
             evidence: Vec::new(),
             neighbourhood: None,
         };
-        Some(Left { verdict, findings: vec![finding], broke_ns: None })
+        Some(SavedVerdict { verdict, findings: vec![finding], broke_ns: None })
     }
 
     #[test]
     fn an_old_rate_has_hits() {
-        let rate = |text: &str| text.parse::<Measured>();
-        assert_eq!(rate("9/20"), Ok(Measured { hits: 9, runs: 20, level: None }));
+        let rate = |text: &str| text.parse::<MeasuredRate>();
+        assert_eq!(rate("9/20"), Ok(MeasuredRate { hits: 9, runs: 20, level: None }));
         for wrong in ["", "9", "0/20", "21/20", "a/b"] {
             assert!(rate(wrong).is_err(), "{wrong}");
         }
@@ -472,20 +491,34 @@ mod tests {
 
     #[test]
     fn another_violation_is_not_the_one_that_is_looked_for() {
-        let mut seen = Seen::default();
-        assert!(seen.take(left(Verdict::Invalid, "linearizability"), Some("linearizability")));
-        assert!(!seen.take(left(Verdict::Invalid, "trace T8"), Some("linearizability")));
-        assert!(!seen.take(left(Verdict::Valid, "linearizability"), Some("linearizability")));
-        assert!(!seen.take(left(Verdict::Vacuous, "vacuity"), Some("linearizability")));
-        assert!(!seen.take(None, Some("linearizability")));
-        assert_eq!(seen, Seen { hits: 1, others: 1, decided: 3, undecided: 2 });
-        let text = seen.text(Some("linearizability"));
+        let mut tally = ReplayTally::default();
+        assert!(tally.record_run(
+            stored_verdict(Verdict::Invalid, "linearizability"),
+            Some("linearizability")
+        ));
+        assert!(
+            !tally
+                .record_run(stored_verdict(Verdict::Invalid, "trace T8"), Some("linearizability"))
+        );
+        assert!(!tally.record_run(
+            stored_verdict(Verdict::Valid, "linearizability"),
+            Some("linearizability")
+        ));
+        assert!(
+            !tally.record_run(stored_verdict(Verdict::Vacuous, "vacuity"), Some("linearizability"))
+        );
+        assert!(!tally.record_run(None, Some("linearizability")));
+        assert_eq!(tally, ReplayTally { hits: 1, others: 1, decided: 3, undecided: 2 });
+        let text = tally.describe(Some("linearizability"));
         assert!(
             text.starts_with(
                 "the violation (linearizability) recurred in 1 of 3 runs (95 % confidence interval: 6 to 79 %)"
             ),
             "{text}"
         );
-        assert!(Seen::default().take(left(Verdict::Invalid, "trace T8"), None), "any will do");
+        assert!(
+            ReplayTally::default().record_run(stored_verdict(Verdict::Invalid, "trace T8"), None),
+            "any will do"
+        );
     }
 }

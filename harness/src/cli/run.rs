@@ -11,38 +11,38 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use squall_checker::history::mark::EndReason;
 use squall_checker::verdict::Verdict;
-use squall_nemeses::Mechanism;
+use squall_nemeses::FaultMechanism;
 
-use super::examine::say_unexamined;
-use super::many::Runs;
-use super::refusal::Asked;
+use super::self_test::warn_if_untested;
+use super::tally::VerdictTally;
+use super::unsupported_faults::FaultRequest;
 use super::{check, exact, hold, live, network};
-use crate::campaign::{Order, Pool};
+use crate::campaign::{ChildRunSpec, RunPool};
 use crate::codec;
 use crate::exit::{self, UsageError, usage};
 use crate::image;
+use crate::options::checking::CheckerArgs;
 use crate::options::history_file::HistoryArgs;
-use crate::options::judging::JudgeArgs;
-use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, read, say_doubts};
+use crate::options::plan::{PLAN_ARGUMENTS, PlanArgs, print_plan_warnings, read_plan};
 use crate::options::program::{self, ProgramArgs};
 use crate::options::upgrade::UpgradeArgs;
-use crate::pack::{MACHINE, Machine};
+use crate::pack::{HostDescription, MACHINE_FORMAT_FIELD};
 use crate::parse::duration::parse_time_ms;
 use crate::plan::upgrade::UPGRADE_FORMAT;
 use crate::plan::{Plan, fault_info};
-use crate::report::hints::Done;
+use crate::report::formatting::inflect;
+use crate::report::hints::CompletedCommand;
 use crate::report::stdout;
-use crate::report::words::inflect;
-use crate::results::results_error;
-use crate::results::stored;
-use crate::results::{Input, RunFolder};
+use crate::results::results_error_to_anyhow;
+use crate::results::versioned_json;
+use crate::results::{CheckInput, RunDirectory};
 use crate::run::record::seal;
 use crate::sandbox::disks;
-use crate::sandbox::enter::{self, Guardian, Orders};
-use crate::sandbox::groups::{Keeper, Provided};
+use crate::sandbox::enter::{self, SandboxArgs, SandboxHandle};
+use crate::sandbox::groups::{CgroupKeeper, HostResources};
 use crate::seed::derived_seed;
-use crate::seed::draw_seed;
-use crate::systems::program::{PROGRAM_FORMAT, Program, SERVING, Serving};
+use crate::seed::random_seed;
+use crate::systems::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
 
 /// What `squall run` takes.
 #[derive(Debug, clap::Args)]
@@ -117,121 +117,126 @@ impl RunArgs {
     /// Reads or generates the plan of the first run.
     pub(super) fn first_plan(&self) -> Result<Plan> {
         match &self.plan {
-            Some(path) => self.plan_args.adapt(read(path)?),
-            None => self.plan_args.plan(self.plan_args.seed.map_or_else(draw_seed, Ok)?),
+            Some(path) => self.plan_args.apply_system_override(read_plan(path)?),
+            None => self.plan_args.generate_plan(self.plan_args.seed.map_or_else(random_seed, Ok)?),
         }
     }
 
     /// Returns the directory in which run directories are created.
-    pub(super) fn out(&self) -> &Path {
+    pub(super) fn results_dir(&self) -> &Path {
         &self.out
     }
 
     /// Prints the run's duration and, if the user chose the faults, which ones the generated plan
     /// omits.
-    fn say_left_out(&self, plan: &Plan) {
-        self.plan_args.say_length(plan);
+    fn print_plan_notes(&self, plan: &Plan) {
+        self.plan_args.print_expected_duration(plan);
         if self.plan.is_none() {
-            self.plan_args.say_short_faults(plan);
+            self.plan_args.warn_about_short_faults(plan);
         }
         if self.plan.is_none() && !self.plan_args.has_default_faults() {
-            self.plan_args.say_left_out(plan);
+            self.plan_args.explain_omitted_kinds(plan);
         }
     }
 
     /// Lists the omitted faults at the end of a verbose run, if the user did not choose the faults.
-    fn name_left_out(&self, plan: &Plan) {
+    fn print_omitted_defaults(&self, plan: &Plan) {
         if self.verbose && self.plan.is_none() && self.plan_args.has_default_faults() {
-            self.plan_args.name_left_out(plan);
+            self.plan_args.print_omitted_names(plan);
         }
     }
 
     /// Returns how long nodes stay frozen at a violation: zero without a terminal, and `None`
     /// without `--stop-on-violation`.
     fn hold_ms(&self) -> Option<u64> {
-        let is_read = std::io::stderr().is_terminal();
-        self.stop_on_violation.then_some(if is_read { self.hold } else { 0 })
+        let has_terminal = std::io::stderr().is_terminal();
+        self.stop_on_violation.then_some(if has_terminal { self.hold } else { 0 })
     }
 
     /// Returns how the user requested the run's faults.
-    fn asked(&self) -> Asked<'_> {
+    fn fault_request(&self) -> FaultRequest<'_> {
         match (&self.plan, &self.asked) {
-            (Some(_), Some(faults)) => Asked::Words(faults),
-            (Some(path), None) => Asked::Plan(path),
-            (None, _) => Asked::Words(self.plan_args.faults()),
+            (Some(_), Some(faults)) => FaultRequest::Flag(faults),
+            (Some(path), None) => FaultRequest::Plan(path),
+            (None, _) => FaultRequest::Flag(self.plan_args.faults_spec()),
         }
     }
 }
 
 /// Executes and checks one or more runs, and returns the exit code.
-pub(super) fn run(args: &RunArgs) -> Result<u8> {
+pub(super) fn run_test(args: &RunArgs) -> Result<u8> {
     if args.supervised {
         enter::die_with_parent()?;
     }
     if !args.verbose {
-        stdout::be_brief();
+        stdout::enable_brief_output();
     }
     let mut first = args.first_plan()?;
-    live::check(&first, args.live)?;
-    let program = args.program.to_run(&first.system)?;
+    live::validate_live_flag(&first, args.live)?;
+    let program = args.program.program_for_run(&first.system)?;
     if args.plan.is_none() {
-        args.upgrade.add_to(&mut first, program.as_ref())?;
+        args.upgrade.add_to_plan(&mut first, program.as_ref())?;
     }
     if args.runs > 1 {
-        args.say_left_out(&first);
-        let code = repeat(args, first.seed)?;
-        args.name_left_out(&first);
+        args.print_plan_notes(&first);
+        let code = run_many(args, first.seed)?;
+        args.print_omitted_defaults(&first);
         return Ok(code);
     }
     if args.live {
-        stdout::note(&format!("seed {}", first.seed));
-        args.plan_args.say_length(&first);
-        return judge(live::record(&first, &args.out)?);
+        stdout::print_note(&format!("seed {}", first.seed));
+        args.plan_args.print_expected_duration(&first);
+        return check_run(live::record(&first, &args.out)?);
     }
     if args.exact {
-        args.say_left_out(&first);
-        let faults = args.plan.is_none().then_some(args.plan_args.faults());
-        return exact::run(exact::Wish { plan: first, program, faults, out: &args.out });
+        args.print_plan_notes(&first);
+        let faults = args.plan.is_none().then_some(args.plan_args.faults_spec());
+        return exact::record_and_check(exact::RecordRequest {
+            plan: first,
+            program,
+            faults,
+            out: &args.out,
+        });
     }
-    refuse_crowd(first.system.nodes() + first.spares)?;
-    let not_here = network::settle(&mut first)?;
-    let system = first.open_program(program.as_ref()).map_err(mendable)?;
+    validate_cluster_size(first.system.nodes() + first.spares)?;
+    let unsupported = network::select_network(&mut first)?;
+    let system = first.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
     // Print the seed first, so that whatever happens next can be reproduced.
-    stdout::note(&format!("seed {}", first.seed));
-    args.say_left_out(&first);
-    say_doubts(&first);
+    stdout::print_note(&format!("seed {}", first.seed));
+    args.print_plan_notes(&first);
+    print_plan_warnings(&first);
     drop(system);
-    let folder = record(&first, program, args, not_here)?;
+    let dir = record_run(&first, program, args, unsupported)?;
     if args.only_record {
         return Ok(exit::VALID);
     }
     // Print these notes before the verdict, since the output must end with the link to the report.
-    args.name_left_out(&first);
-    say_unexamined(&args.out, &first);
-    judge(folder)
+    args.print_omitted_defaults(&first);
+    warn_if_untested(&args.out, &first);
+    check_run(dir)
 }
 
 /// Converts a failure to start the system into a usage error, since the user can fix it.
-fn mendable(error: anyhow::Error) -> anyhow::Error {
+fn as_usage_error(error: anyhow::Error) -> anyhow::Error {
     if error.is::<UsageError>() { error } else { usage(format!("{error:#}"), "") }
 }
 
-pub(super) fn judge(folder: RunFolder) -> Result<u8> {
-    let typed = folder.typed();
-    check::judge_and_print(
-        &Input::Folder(folder),
-        &typed,
+pub(super) fn check_run(dir: RunDirectory) -> Result<u8> {
+    let display_path = dir.display_path();
+    check::check_and_print(
+        &CheckInput::Folder(dir),
+        &display_path,
         &HistoryArgs::default(),
-        &JudgeArgs::default(),
-        &check::Wishes::default(),
-        Done::Run,
+        &CheckerArgs::default(),
+        &check::CheckOutputArgs::default(),
+        CompletedCommand::Run,
     )
 }
 
 /// Runs the client self-test and returns its run directory. If the test did not finish, prints why
 /// and returns `None`.
-pub(super) fn examined(args: &RunArgs, plan: &Plan) -> Result<Option<RunFolder>> {
-    if plan.system.settings().is_elsewhere() {
+pub(super) fn record_self_test(args: &RunArgs, plan: &Plan) -> Result<Option<RunDirectory>> {
+    if plan.system.settings().is_external() {
         return Err(usage(
             "the client self-test needs a cluster that Squall starts, but this one is already running",
             "write a cluster file that starts the same store (with a `run` command), and pass it \
@@ -239,149 +244,157 @@ pub(super) fn examined(args: &RunArgs, plan: &Plan) -> Result<Option<RunFolder>>
         ));
     }
     let mut plan = plan.clone();
-    let not_here = network::settle(&mut plan)?;
-    let program = args.program.to_run(&plan.system)?;
-    plan.open_program(program.as_ref()).map_err(mendable)?;
-    let folder = record(&plan, program, args, not_here)?;
-    if folder.examination().is_file() {
-        return Ok(Some(folder));
+    let unsupported = network::select_network(&mut plan)?;
+    let program = args.program.program_for_run(&plan.system)?;
+    plan.open_system_with_program(program.as_ref()).map_err(as_usage_error)?;
+    let dir = record_run(&plan, program, args, unsupported)?;
+    if dir.client_check_result().is_file() {
+        return Ok(Some(dir));
     }
-    judge(folder).map(|_| None)
+    check_run(dir).map(|_| None)
 }
 
 /// Maximum number of nodes per CPU. Traffic grows quadratically with the cluster size, and beyond
 /// this limit nodes miss each other's heartbeats.
-const NODES_PER_PROCESSOR: usize = 12;
+const NODES_PER_CPU: usize = 12;
 
 /// Returns a usage error if the cluster has too many nodes for this machine's CPUs.
-fn refuse_crowd(nodes: u32) -> Result<()> {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let most = NODES_PER_PROCESSOR * processors;
-    if nodes as usize <= most {
+fn validate_cluster_size(nodes: u32) -> Result<()> {
+    let n_cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let limit = NODES_PER_CPU * n_cpus;
+    if nodes as usize <= limit {
         return Ok(());
     }
-    let cpus = inflect(processors as u64, "CPU");
+    let cpus = inflect(n_cpus as u64, "CPU");
     Err(usage(
-        format!("{nodes} nodes are too many for {processors} {cpus}"),
-        format!("use at most {most} nodes, or a machine with more CPUs"),
+        format!("{nodes} nodes are too many for {n_cpus} {cpus}"),
+        format!("use at most {limit} nodes, or a machine with more CPUs"),
     ))
 }
 
 /// Executes one run in a sandbox and records its history, without checking it.
-fn record(
+fn record_run(
     plan: &Plan,
-    program: Option<Program>,
+    program: Option<TestedProgram>,
     args: &RunArgs,
-    not_here: BTreeMap<String, String>,
-) -> Result<RunFolder> {
-    let folder =
-        RunFolder::create(&args.out, plan.system.name(), plan.seed).map_err(results_error)?;
-    let root = std::fs::canonicalize(folder.root())
-        .with_context(|| format!("cannot find {}", folder.root().display()))?;
+    unsupported: BTreeMap<String, String>,
+) -> Result<RunDirectory> {
+    let dir = RunDirectory::create(&args.out, plan.system.name(), plan.seed)
+        .map_err(results_error_to_anyhow)?;
+    let root = std::fs::canonicalize(dir.root())
+        .with_context(|| format!("cannot find {}", dir.root().display()))?;
     if root.to_str().is_none() {
         return Err(usage(
             format!("the path `{}` is not UTF-8", root.display()),
             "choose another directory with `--out DIR`",
         ));
     }
-    std::fs::write(folder.plan(), plan.to_json())
-        .with_context(|| format!("cannot write {}", folder.plan().display()))?;
+    std::fs::write(dir.plan(), plan.to_json())
+        .with_context(|| format!("cannot write {}", dir.plan().display()))?;
     // The process inside the sandbox starts the program named in this file.
-    program.as_ref().map_or(Ok(()), |program| keep_program(&folder, program))?;
-    stored::write(&folder.machine(), MACHINE, &Machine::here())
-        .with_context(|| format!("cannot write {}", folder.machine().display()))?;
-    if let Some(upgrade) = args.upgrade.of(&plan.system)? {
-        stored::write(&folder.upgrade(), UPGRADE_FORMAT, &upgrade)
-            .with_context(|| format!("cannot write {}", folder.upgrade().display()))?;
+    program.as_ref().map_or(Ok(()), |program| save_program(&dir, program))?;
+    versioned_json::write(&dir.machine(), MACHINE_FORMAT_FIELD, &HostDescription::current())
+        .with_context(|| format!("cannot write {}", dir.machine().display()))?;
+    if let Some(upgrade) = args.upgrade.resolve_upgrade(&plan.system)? {
+        versioned_json::write(&dir.upgrade(), UPGRADE_FORMAT, &upgrade)
+            .with_context(|| format!("cannot write {}", dir.upgrade().display()))?;
     }
-    let keeper = Keeper::start(&plan.kinds(), &folder.name())?;
+    let keeper = CgroupKeeper::start(&plan.fault_kinds(), &dir.name())?;
     let mut provided = keeper.as_ref().map(|keeper| keeper.provided().clone()).unwrap_or_default();
-    provided.no_disks = plan.needs_disks().then(disks::refusal).flatten();
-    let no_disks = without_disks(plan, provided.no_disks.as_deref());
-    provided.left_out.extend(no_disks.into_iter().chain(not_here));
-    if let Some(refusal) = args.asked().refusal(&plan.kinds(), &provided.left_out) {
+    provided.no_disks = plan.needs_disks().then(disks::unavailable_reason).flatten();
+    let no_disks = unsupported_disk_faults(plan, provided.no_disks.as_deref());
+    provided.left_out.extend(no_disks.into_iter().chain(unsupported));
+    if let Some(refusal) =
+        args.fault_request().unsupported_error(&plan.fault_kinds(), &provided.left_out)
+    {
         // Nothing was recorded, so the directory is of no use.
-        folder.discard();
+        dir.discard();
         return Err(refusal);
     }
-    say_not_here(&provided.left_out);
-    let orders = Orders {
+    print_unsupported_faults(&provided.left_out);
+    let orders = SandboxArgs {
         hold_ms: args.hold_ms(),
-        provided: (provided != Provided::default()).then(|| codec::json(&provided)),
+        provided: (provided != HostResources::default()).then(|| codec::to_json(&provided)),
         examine: args.examine,
     };
-    let guardian = Guardian::launch(&root, &orders, hold::print)?;
-    let doctor = (!args.only_record).then(|| examine_machine(&folder)).flatten();
-    let usual = (program.is_none() && !args.only_record).then(|| examine_program(plan));
-    let left = guardian.wait()?;
-    folder.release_space();
-    image::users::give_back(&root).context("cannot take ownership of the nodes' files")?;
-    if let Some(Err(error)) = keeper.map(Keeper::end) {
-        stdout::note(&format!("{error:#}"));
+    let guardian = SandboxHandle::launch(&root, &orders, hold::print_instructions)?;
+    let doctor = (!args.only_record).then(|| spawn_doctor(&dir)).flatten();
+    let default_program =
+        (program.is_none() && !args.only_record).then(|| spawn_program_lookup(plan));
+    let sandbox_exit = guardian.wait()?;
+    dir.release_space();
+    image::users::reclaim_ownership(&root).context("cannot take ownership of the nodes' files")?;
+    if let Some(Err(error)) = keeper.map(CgroupKeeper::end) {
+        stdout::print_note(&format!("{error:#}"));
     }
-    finish_examination(doctor);
-    let usual = usual.and_then(|usual| usual.join().ok()?.ok());
-    if let Some(program) = program.or(usual) {
-        keep_program(&folder, &with_what_served(program, &folder, plan))?;
+    stop_doctor(doctor);
+    let default_program =
+        default_program.and_then(|default_program| default_program.join().ok()?.ok());
+    if let Some(program) = program.or(default_program) {
+        save_program(&dir, &with_serving_process(program, &dir, plan))?;
     }
-    let why = if left.last_words.is_empty() {
-        format!("the sandbox process exited with {}", left.ended.status)
+    let why = if sandbox_exit.last_words.is_empty() {
+        format!("the sandbox process exited with {}", sandbox_exit.ended.status)
     } else {
-        left.last_words
+        sandbox_exit.last_words
     };
-    if !folder.history().exists() {
+    if !dir.history().exists() {
         anyhow::bail!(
             "the run ended before anything was recorded: {why}; see {}",
-            folder.log().display()
+            dir.log().display()
         );
     }
     // If the sandboxed process could not finish the history, seal it so that it is checked as a
     // prefix.
-    let reason =
-        if left.ended.interrupted { EndReason::Interrupted } else { EndReason::HarnessError };
-    seal(&folder.history(), reason, &why).context("cannot finalize the history")?;
-    Ok(folder)
+    let reason = if sandbox_exit.ended.interrupted {
+        EndReason::Interrupted
+    } else {
+        EndReason::HarnessError
+    };
+    seal(&dir.history(), reason, &why).context("cannot finalize the history")?;
+    Ok(dir)
 }
 
 /// Identifies the system's default program on a background thread during the run.
-fn examine_program(plan: &Plan) -> JoinHandle<Result<Program>> {
+fn spawn_program_lookup(plan: &Plan) -> JoinHandle<Result<TestedProgram>> {
     let system = plan.system.clone();
-    std::thread::spawn(move || Program::usual(&system))
+    std::thread::spawn(move || TestedProgram::default_for(&system))
 }
 
 /// Adds to `program` the process that it started to serve clients, if a node recorded one.
-fn with_what_served(program: Program, folder: &RunFolder, plan: &Plan) -> Program {
-    let files = plan.node_names().into_iter().map(|node| folder.node(&node).serving());
-    let mut found = files.filter_map(|file| stored::read::<Serving>(&file, SERVING).ok()?);
+fn with_serving_process(program: TestedProgram, dir: &RunDirectory, plan: &Plan) -> TestedProgram {
+    let files = plan.node_names().into_iter().map(|node| dir.node(&node).serving_program());
+    let mut found = files
+        .filter_map(|file| versioned_json::read::<ListeningProcess>(&file, SERVING_FORMAT).ok()?);
     match found.next() {
-        Some(serving) => program.that_starts(serving),
+        Some(serving) => program.with_listener(serving),
         None => program,
     }
 }
 
-fn keep_program(folder: &RunFolder, program: &Program) -> Result<()> {
-    stored::write(&folder.program(), PROGRAM_FORMAT, program)
-        .with_context(|| format!("cannot write {}", folder.program().display()))
+fn save_program(dir: &RunDirectory, program: &TestedProgram) -> Result<()> {
+    versioned_json::write(&dir.program(), PROGRAM_FORMAT, program)
+        .with_context(|| format!("cannot write {}", dir.program().display()))
 }
 
 /// Prints the faults that this machine does not support, with one line per reason.
-fn say_not_here(left_out: &BTreeMap<String, String>) {
+fn print_unsupported_faults(unsupported: &BTreeMap<String, String>) {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (kind, why) in left_out {
+    for (kind, why) in unsupported {
         by_reason.entry(why).or_default().push(kind);
     }
     for (why, kinds) in by_reason {
         let faults = inflect(kinds.len() as u64, "fault");
-        stdout::note(&format!("omitted the {faults} {}: {why}", kinds.join(", ")));
+        stdout::print_note(&format!("omitted the {faults} {}: {why}", kinds.join(", ")));
     }
 }
 
 /// Returns the plan's disk faults, each with `reason`, if Squall's file system cannot be mounted.
-fn without_disks(plan: &Plan, refusal: Option<&str>) -> BTreeMap<String, String> {
-    let Some(why) = refusal else { return BTreeMap::new() };
+fn unsupported_disk_faults(plan: &Plan, reason: Option<&str>) -> BTreeMap<String, String> {
+    let Some(why) = reason else { return BTreeMap::new() };
     let need_disks =
-        |kind: &&str| fault_info(kind).is_ok_and(|info| info.mechanism == Mechanism::Disks);
-    plan.kinds()
+        |kind: &&str| fault_info(kind).is_ok_and(|info| info.mechanism == FaultMechanism::Disks);
+    plan.fault_kinds()
         .into_iter()
         .filter(need_disks)
         .map(|kind| (kind.to_owned(), why.to_owned()))
@@ -390,8 +403,8 @@ fn without_disks(plan: &Plan, refusal: Option<&str>) -> BTreeMap<String, String>
 
 /// Spawns `squall doctor` to save a machine report with the run. It takes 0.1 s, while the cluster
 /// starts.
-fn examine_machine(folder: &RunFolder) -> Option<Child> {
-    let file = std::fs::File::create(folder.doctor()).ok()?;
+fn spawn_doctor(dir: &RunDirectory) -> Option<Child> {
+    let file = std::fs::File::create(dir.doctor()).ok()?;
     Command::new("/proc/self/exe")
         .args(["doctor", "--json", "--of-run"])
         .stdin(Stdio::null())
@@ -401,7 +414,7 @@ fn examine_machine(folder: &RunFolder) -> Option<Child> {
         .ok()
 }
 
-fn finish_examination(doctor: Option<Child>) {
+fn stop_doctor(doctor: Option<Child>) {
     if let Some(mut doctor) = doctor {
         // Its own timeouts are far shorter than any run, so it has normally exited by now.
         let _ = doctor.kill();
@@ -411,22 +424,23 @@ fn finish_examination(doctor: Option<Child>) {
 
 /// Executes several runs, each in its own process, and stops at the first violation unless
 /// `--keep-going` is set. Their verdicts are merged like those of rules.
-fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
-    let mut runs = Runs::default();
-    let mut pool = Pool::new()?;
+fn run_many(args: &RunArgs, first_seed: u64) -> Result<u8> {
+    let mut runs = VerdictTally::default();
+    let mut pool = RunPool::new()?;
     for number in 0..args.runs {
         let plan = match &args.plan {
-            Some(path) => args.plan_args.adapt(read(path)?)?,
+            Some(path) => args.plan_args.apply_system_override(read_plan(path)?)?,
             None => {
-                let mut plan = args.plan_args.plan(derived_seed(first_seed, number.into()))?;
-                let program = args.program.of(&plan.system)?;
-                args.upgrade.add_to(&mut plan, program.as_ref())?;
+                let mut plan =
+                    args.plan_args.generate_plan(derived_seed(first_seed, number.into()))?;
+                let program = args.program.named_program(&plan.system)?;
+                args.upgrade.add_to_plan(&mut plan, program.as_ref())?;
                 plan
             }
         };
-        stdout::note(&format!("run {} of {}, seed {}", number + 1, args.runs, plan.seed));
-        pool.start_aloud((), args.out.clone(), order(&plan, args))?;
-        let Some(ended) = pool.next()? else { break };
+        stdout::print_note(&format!("run {} of {}, seed {}", number + 1, args.runs, plan.seed));
+        pool.start_with_terminal((), args.out.clone(), child_run_spec(&plan, args))?;
+        let Some(ended) = pool.wait_next()? else { break };
         let code = ended.status.code().and_then(|code| u8::try_from(code).ok());
         if ended.interrupted {
             // A second Ctrl-C kills the run, which then has no exit code.
@@ -446,35 +460,39 @@ fn repeat(args: &RunArgs, first_seed: u64) -> Result<u8> {
             Some(code) => {
                 let left = args.runs - number - 1;
                 if left > 0 {
-                    stdout::note(&format!("skipped the remaining {left} of {} runs", args.runs));
+                    stdout::print_note(&format!(
+                        "skipped the remaining {left} of {} runs",
+                        args.runs
+                    ));
                 }
                 return Ok(code);
             }
         };
-        runs.take(verdict, plan.seed, &args.out);
+        runs.record_run(verdict, plan.seed, &args.out);
     }
     stdout::print(&runs.summary());
     if args.keep_going {
-        stdout::print(&runs.rate());
+        stdout::print(&runs.describe_rate());
     }
-    Ok(exit::of_verdict(runs.worst(), false))
+    Ok(exit::code_for_verdict(runs.overall_verdict(), false))
 }
 
 /// Builds the arguments and plan for one child run of `--runs`.
-fn order(plan: &Plan, args: &RunArgs) -> Order {
+fn child_run_spec(plan: &Plan, args: &RunArgs) -> ChildRunSpec {
     let hold = args
         .stop_on_violation
         .then(|| ["--stop-on-violation".to_owned(), format!("--hold={}ms", args.hold)]);
-    let asked = args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults()));
-    let program = args.program.program.as_deref().map(program::word);
+    let faults_arg =
+        args.plan.is_none().then(|| format!("--asked={}", args.plan_args.faults_spec()));
+    let program = args.program.program.as_deref().map(program::program_arg);
     let live = args.live.then(|| "--live".to_owned());
     let verbose = args.verbose.then(|| "--verbose".to_owned());
-    let words = hold.into_iter().flatten().chain(live).chain(verbose).chain(asked);
-    let words = words.chain(program).chain(args.upgrade.words());
-    Order {
-        words: words.map(Into::into).collect(),
+    let run_args = hold.into_iter().flatten().chain(live).chain(verbose).chain(faults_arg);
+    let run_args = run_args.chain(program).chain(args.upgrade.to_run_args());
+    ChildRunSpec {
+        args: run_args.map(Into::into).collect(),
         plan: Some(plan.to_json()),
-        holds: Duration::from_millis(if args.stop_on_violation { args.hold } else { 0 }),
-        ..Order::default()
+        hold_time: Duration::from_millis(if args.stop_on_violation { args.hold } else { 0 }),
+        ..ChildRunSpec::default()
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 
-use crate::campaign::nights;
+use crate::campaign::trends;
 use crate::exit;
 use crate::report::serve;
 use crate::report::stdout;
@@ -24,16 +24,16 @@ pub(super) struct ServeArgs {
 }
 
 /// Serves the results directory over HTTP until Ctrl-C.
-pub(super) fn serve(args: &ServeArgs) -> Result<u8> {
-    let folder = args.out.display();
+pub(super) fn run_serve(args: &ServeArgs) -> Result<u8> {
+    let dir = args.out.display();
     if !args.out.is_dir() {
-        stdout::note(&format!(
-            "the directory {folder} does not exist yet; runs will appear as soon as they are \
+        stdout::print_note(&format!(
+            "the directory {dir} does not exist yet; runs will appear as soon as they are \
              saved there"
         ));
     }
-    serve::serve(&args.out, nights::html, args.listen, |address| {
-        stdout::print(&format!("serving the runs in {folder} at http://{address}/\n"));
+    serve::serve(&args.out, trends::render_trend_page, args.listen, |address| {
+        stdout::print(&format!("serving the runs in {dir} at http://{address}/\n"));
     })?;
     Ok(exit::VALID)
 }

@@ -28,17 +28,17 @@ const FOOTER: &str = "Without a cluster file, Squall tests its built-in `quorum`
                       Use `squall run --help` to see all options.";
 
 /// Returns a command whose help is the summary, if parsing ended because of `squall run -h`.
-pub(super) fn requested(error: &clap::Error, words: &[String]) -> Option<Command> {
-    let flag = words.iter().find(|word| ["-h", "--help"].contains(&word.as_str()))?;
-    if error.kind() != ErrorKind::DisplayHelp || words.get(1)? != "run" || flag != "-h" {
+pub(super) fn summary_if_requested(error: &clap::Error, argv: &[String]) -> Option<Command> {
+    let flag = argv.iter().find(|arg| ["-h", "--help"].contains(&arg.as_str()))?;
+    if error.kind() != ErrorKind::DisplayHelp || argv.get(1)? != "run" || flag != "-h" {
         return None;
     }
     let mut program = Cli::command();
     program.build();
-    Some(program.find_subcommand("run")?.clone().mut_args(summarized).after_help(FOOTER))
+    Some(program.find_subcommand("run")?.clone().mut_args(summarise_argument).after_help(FOOTER))
 }
 
-fn summarized(argument: Arg) -> Arg {
+fn summarise_argument(argument: Arg) -> Arg {
     match COMMON.iter().position(|(id, _)| argument.get_id() == id) {
         Some(index) => argument.help(COMMON[index].1).help_heading(None).display_order(index),
         None => argument.hide(true),

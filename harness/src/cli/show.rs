@@ -10,7 +10,7 @@ use squall_checker::history::operation::{Operation, Outcome};
 use super::exact;
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
-use crate::report::words::{count, shown};
+use crate::report::formatting::{escape_text, format_count};
 use crate::report::{operation_at, stdout};
 
 /// What `squall show` takes.
@@ -39,10 +39,10 @@ pub(super) struct ShowArgs {
 }
 
 /// Prints the selected operation or, with `--at`, the nodes' files at that time.
-pub(super) fn show(args: &ShowArgs) -> Result<u8> {
-    let input = history_file::open(&args.input, &args.out)?;
-    if let (Some(at_ms), Some(folder)) = (args.at, input.folder()) {
-        return exact::show(folder, &args.out, at_ms);
+pub(super) fn run_show(args: &ShowArgs) -> Result<u8> {
+    let input = history_file::resolve_input(&args.input, &args.out)?;
+    if let (Some(at_ms), Some(dir)) = (args.at, input.run_dir()) {
+        return exact::show_files_at(dir, &args.out, at_ms);
     }
     let Some(number) = args.number else {
         return Err(usage(
@@ -50,19 +50,19 @@ pub(super) fn show(args: &ShowArgs) -> Result<u8> {
             "pass a run directory instead",
         ));
     };
-    let history = history_file::read(&input.history(), &args.history)?;
+    let history = history_file::read_history(&input.history(), &args.history)?;
     let Some(operation) = operation_at(&history, number) else {
         return Err(usage(
             format!("unknown operation {number}"),
             format!("the operations are numbered 1 to {}", history.operations.len()),
         ));
     };
-    stdout::print(&text(&history, number, operation));
+    stdout::print(&describe_operation(&history, number, operation));
     Ok(exit::VALID)
 }
 
-fn text(history: &History, number: u32, operation: &Operation) -> String {
-    let moment = |time_ns: u64| history.moment(time_ns, 9);
+fn describe_operation(history: &History, number: u32, operation: &Operation) -> String {
+    let moment = |time_ns: u64| history.format_time(time_ns, 9);
     let ended = match operation.outcome {
         Outcome::Ok => "ok",
         Outcome::Fail => "failed: the operation did not take effect",
@@ -73,12 +73,16 @@ fn text(history: &History, number: u32, operation: &Operation) -> String {
     let facts = [
         (
             "operation",
-            Some(format!("{} of {}", count(number.into()), count(history.operations.len() as u64))),
+            Some(format!(
+                "{} of {}",
+                format_count(number.into()),
+                format_count(history.operations.len() as u64)
+            )),
         ),
         ("function", Some(history.function(operation).to_owned())),
         ("key", history.key(operation).map(str::to_owned)),
-        ("argument", Some(history.shown_value(operation.argument).into_owned())),
-        ("result", operation.observed().map(|seen| history.shown_value(seen).into_owned())),
+        ("argument", Some(history.display_value(operation.argument).into_owned())),
+        ("result", operation.observed().map(|seen| history.display_value(seen).into_owned())),
         ("outcome", Some(ended.to_owned())),
         ("error", history.error_kind(operation).map(str::to_owned)),
         ("invoked", Some(moment(operation.invoked_ns))),
@@ -87,6 +91,6 @@ fn text(history: &History, number: u32, operation: &Operation) -> String {
         ("node", history.node(operation).map(str::to_owned)),
         ("lines", Some(lines.join(", "))),
     ];
-    let said = facts.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    said.map(|(name, value)| format!("{name:<10} {}\n", shown(&value))).collect()
+    let present = facts.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    present.map(|(name, value)| format!("{name:<10} {}\n", escape_text(&value))).collect()
 }

@@ -6,16 +6,16 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::campaign::replay::levels;
-use crate::campaign::replay::recall::{Broken, Recalled};
+use crate::campaign::replay::original::{OriginalRun, OriginalViolation};
 use crate::campaign::shrink::report;
-use crate::campaign::shrink::{self, Clue, Options};
+use crate::campaign::shrink::{self, Options, ShrinkHint};
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
 use crate::options::program::ProgramArgs;
 use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
 use crate::results::group;
-use crate::results::left::Left;
+use crate::results::saved_verdict::SavedVerdict;
 use crate::sandbox::enter::die_with_parent;
 use crate::sim;
 
@@ -69,7 +69,7 @@ pub(super) struct ShrinkArgs {
 }
 
 /// Shrinks a failed run. Returns 1 if any violation reproduced, or 2 if none did.
-pub(super) fn shrink(args: &ShrinkArgs) -> Result<u8> {
+pub(super) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     if args.supervised {
         die_with_parent()?;
         if args.simulator {
@@ -77,53 +77,58 @@ pub(super) fn shrink(args: &ShrinkArgs) -> Result<u8> {
             let _ = rustix::process::nice(19);
         }
     }
-    let input = history_file::open(&args.input, &args.out)?;
-    let broken = Broken::expected(&input, &args.history)?;
-    let mut recalled = Recalled::of(&input, &args.history, &args.with)?;
-    recalled.left_out.iter().for_each(|what| {
-        stdout::note(&format!("the replay differs from the original run: {what}"))
+    let input = history_file::resolve_input(&args.input, &args.out)?;
+    let violation = OriginalViolation::require_from_run(&input, &args.history)?;
+    let mut original = OriginalRun::load(&input, &args.history, &args.with)?;
+    original.omissions.iter().for_each(|what| {
+        stdout::print_note(&format!("the replay differs from the original run: {what}"))
     });
     if args.simulator {
-        sim::check(&recalled.plan).map_err(|why| usage(why, "remove `--simulator`"))?;
-        let refusals = sim::refusals(&recalled.plan);
-        refusals
-            .iter()
-            .for_each(|(kind, why)| stdout::note(&format!("omitted the fault {kind}: {why}")));
-        recalled.plan.leave_out(&refusals);
+        sim::check_supported(&original.plan).map_err(|why| usage(why, "remove `--simulator`"))?;
+        let refusals = sim::unsupported_faults(&original.plan);
+        refusals.iter().for_each(|(kind, why)| {
+            stdout::print_note(&format!("omitted the fault {kind}: {why}"))
+        });
+        original.plan.remove_fault_kinds(&refusals);
     }
-    let run = input.folder().map_or_else(|| args.input.clone(), |folder| folder.typed());
+    let run = input.run_dir().map_or_else(|| args.input.clone(), |dir| dir.display_path());
     let run = run.file_name().unwrap_or_default().display().to_string();
-    let processors = std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
+    let n_cpus = std::thread::available_parallelism().map_or(1, |all| all.get() as u32);
     let to = args.to.clone().unwrap_or_else(|| args.out.join(format!("shrink-{run}")));
-    let seen = broken.group(&recalled.plan);
-    let left = input.folder().and_then(Left::in_folder);
-    let root = left.and_then(|left| group::of(recalled.plan.system.name(), &left));
-    let root = root.map_or_else(|| seen.clone(), |(group, _)| group);
+    let first_group = violation.group(&original.plan);
+    let stored = input.run_dir().and_then(SavedVerdict::from_run_dir);
+    let root_group =
+        stored.and_then(|stored| group::classify_failure(original.plan.system.name(), &stored));
+    let root_group = root_group.map_or_else(|| first_group.clone(), |(group, _)| group);
     let options = Options {
         // A shrink that began with the client-visible violation resumes with the same target.
-        wanted: if shrink::wanted_in(&to).as_ref() == Some(&seen) { seen } else { root },
+        target_group: if shrink::saved_target_group(&to).as_ref() == Some(&first_group) {
+            first_group
+        } else {
+            root_group
+        },
         triggered: match args.simulator {
             // The simulator does not support event-triggered faults.
             true => Vec::new(),
-            false => levels::all_triggered(&recalled.plan, &input, &args.history)?,
+            false => levels::triggered_variants(&original.plan, &input, &args.history)?,
         },
-        clue: input.folder().map(Clue::of).unwrap_or_default(),
-        words: match args.simulator {
+        hint: input.run_dir().map(ShrinkHint::from_run).unwrap_or_default(),
+        run_args: match args.simulator {
             true => Vec::new(),
-            false => recalled.program(&args.program, &input)?,
+            false => original.program_args(&args.program, &input)?,
         },
         simulated: args.simulator,
-        plan: recalled.plan,
-        to,
+        plan: original.plan,
+        out_dir: to,
         run,
         budget: Duration::from_millis(args.budget),
         runs: args.runs,
-        jobs: args.jobs.map_or(processors, u32::from),
+        jobs: args.jobs.map_or(n_cpus, u32::from),
     };
-    let shrunk = shrink::play(&options)?;
-    stdout::print(&report::text(&shrunk, &options.to));
-    let is_found = shrunk.state.before.hits > 0 || !shrunk.state.others.is_empty();
-    Ok(match (is_found, shrunk.interrupted) {
+    let result = shrink::shrink_run(&options)?;
+    stdout::print(&report::render_text(&result, &options.out_dir));
+    let is_found = result.state.before.hits > 0 || !result.state.others.is_empty();
+    Ok(match (is_found, result.interrupted) {
         (true, _) => exit::INVALID,
         (false, true) => exit::INTERRUPTED,
         (false, false) => exit::UNKNOWN,

@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use squall_checker::verdict::Verdict;
 
-use super::interrupt::Interrupt;
-use super::refusal::Asked;
+use super::interrupt::InterruptHandler;
+use super::unsupported_faults::FaultRequest;
+use crate::checking;
 use crate::codec;
 use crate::exit::{self, usage};
-use crate::judging;
-use crate::options::plan::{PlanArgs, of_words, parse, read};
+use crate::options::plan::{PlanArgs, parse_run_args, plan_from_args, read_plan};
 use crate::plan::Plan;
 use crate::report::stdout;
 use crate::seed::derived_seed;
-use crate::seed::draw_seed;
+use crate::seed::random_seed;
 use crate::sim;
-use crate::sim::explore::{self, explore};
-use crate::sim::report::{self as report, Explored};
+use crate::sim::explore::{self, simulate_in_parallel};
+use crate::sim::report::{self as report, SimCampaignSummary};
 use crate::systems::SYSTEMS;
 
 /// What `squall sim` takes.
@@ -45,22 +45,22 @@ pub(super) struct SimArgs {
 }
 
 /// The source of the plans that `squall sim` runs.
-enum Subject<'a> {
+enum SimPlanSource<'a> {
     /// A plan file, whose schedule is rerun with different operations, delays and targets.
     Plan(Box<Plan>),
     /// Command-line options, from which each seed generates its own schedule.
-    Words(&'a PlanArgs),
+    Generated(&'a PlanArgs),
 }
 
-impl Subject<'_> {
-    fn of(args: &PlanArgs) -> Result<Subject<'_>> {
+impl SimPlanSource<'_> {
+    fn from_args(args: &PlanArgs) -> Result<SimPlanSource<'_>> {
         let name = args.system_name();
         if SYSTEMS.iter().any(|system| system.name == name) || !Path::new(name).is_file() {
-            return Ok(Subject::Words(args));
+            return Ok(SimPlanSource::Generated(args));
         }
-        let mut usual = parse(&[name.to_owned()])?.plan;
-        usual.seed = args.seed;
-        if format!("{usual:?}") != format!("{args:?}") {
+        let mut defaults = parse_run_args(&[name.to_owned()])?.plan;
+        defaults.seed = args.seed;
+        if format!("{defaults:?}") != format!("{args:?}") {
             return Err(usage(
                 format!(
                     "`{name}` is a plan file, so only its seed can be overridden on the command \
@@ -69,43 +69,45 @@ impl Subject<'_> {
                 "remove the other options, or edit the plan",
             ));
         }
-        Ok(Subject::Plan(Box::new(read(Path::new(name))?)))
+        Ok(SimPlanSource::Plan(Box::new(read_plan(Path::new(name))?)))
     }
 
     fn seed(&self) -> Result<u64> {
         match self {
-            Subject::Plan(plan) => Ok(plan.seed),
-            Subject::Words(_) => draw_seed(),
+            SimPlanSource::Plan(plan) => Ok(plan.seed),
+            SimPlanSource::Generated(_) => random_seed(),
         }
     }
 
     fn plan(&self, seed: u64) -> Result<Plan> {
         match self {
-            Subject::Plan(plan) => Ok(plan.with_seed(seed)),
-            Subject::Words(args) => args.plan(seed),
+            SimPlanSource::Plan(plan) => Ok(plan.with_seed(seed)),
+            SimPlanSource::Generated(args) => args.generate_plan(seed),
         }
     }
 
     /// Rejects a plan that the simulator cannot run, and prints the generated faults that it omits.
-    fn refuse(&self, first: &Plan) -> Result<()> {
-        sim::check(first)
+    fn validate(&self, first: &Plan) -> Result<()> {
+        sim::check_supported(first)
             .map_err(|why| usage(why, "use `squall run` to test on a real cluster"))?;
-        let refusals = sim::refusals(first);
-        let said: Vec<String> =
+        let refusals = sim::unsupported_faults(first);
+        let reasons: Vec<String> =
             refusals.iter().map(|(kind, why)| format!("{kind}: {why}")).collect();
         match self {
-            Subject::Plan(_) if said.is_empty() => Ok(()),
-            Subject::Plan(_) => Err(usage(
-                format!("the plan has faults that cannot be simulated: {}", said.join("; ")),
+            SimPlanSource::Plan(_) if reasons.is_empty() => Ok(()),
+            SimPlanSource::Plan(_) => Err(usage(
+                format!("the plan has faults that cannot be simulated: {}", reasons.join("; ")),
                 "run the plan on a real cluster with `squall run --plan`, or remove these faults",
             )),
-            Subject::Words(args) => {
-                if let Some(refusal) =
-                    Asked::Words(args.faults()).refusal(&first.kinds(), &refusals)
+            SimPlanSource::Generated(args) => {
+                if let Some(refusal) = FaultRequest::Flag(args.faults_spec())
+                    .unsupported_error(&first.fault_kinds(), &refusals)
                 {
                     return Err(refusal);
                 }
-                said.iter().for_each(|why| stdout::note(&format!("omitted the fault {why}")));
+                reasons
+                    .iter()
+                    .for_each(|why| stdout::print_note(&format!("omitted the fault {why}")));
                 Ok(())
             }
         }
@@ -113,59 +115,60 @@ impl Subject<'_> {
 }
 
 /// Runs the simulations and prints a summary. Returns 1 if any run had a violation.
-pub(super) fn explore_all(args: &SimArgs) -> Result<u8> {
-    let subject = Subject::of(&args.plan_args)?;
-    let seed = args.plan_args.seed.map_or_else(|| subject.seed(), Ok)?;
-    let first = subject.plan(seed)?;
-    subject.refuse(&first)?;
-    stdout::note(&format!("seed {seed}"));
-    let interrupt = Interrupt::watch()?;
+pub(super) fn run_sim(args: &SimArgs) -> Result<u8> {
+    let source = SimPlanSource::from_args(&args.plan_args)?;
+    let seed = args.plan_args.seed.map_or_else(|| source.seed(), Ok)?;
+    let first = source.plan(seed)?;
+    source.validate(&first)?;
+    stdout::print_note(&format!("seed {seed}"));
+    let interrupt = InterruptHandler::install()?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = args.jobs.map_or(cores, usize::from);
-    let mut explored = Explored::new(first.system.name(), repeat(std::env::args().skip(1)));
+    let mut explored =
+        SimCampaignSummary::new(first.system.name(), single_run_command(std::env::args().skip(1)));
     let mut error = None;
-    interrupt.during(|| {
-        let plan = |number| subject.plan(derived_seed(seed, number));
-        explore(
+    interrupt.run_interruptible(|| {
+        let plan = |number| source.plan(derived_seed(seed, number));
+        simulate_in_parallel(
             0..args.runs,
             jobs,
-            || interrupt.asked(),
+            || interrupt.poll_stop(),
             plan,
             |number, outcome| match outcome {
-                Ok(outcome) => explored.take(number, derived_seed(seed, number), outcome),
+                Ok(outcome) => explored.add_run(number, derived_seed(seed, number), outcome),
                 // This seed's fault schedule may not fit, even though the first seed's did.
                 Err(why) => error = Some(why),
             },
         );
     });
-    if let Some(error) = error.filter(|_| explored.runs() == 0) {
+    if let Some(error) = error.filter(|_| explored.n_runs() == 0) {
         return Err(error);
     }
     for group in explored.groups_mut() {
-        let plan = subject.plan(group.seed)?;
-        let folder = judging::of_simulated(&args.out, &plan)?;
-        group.folder = Some(folder.typed().display().to_string());
+        let plan = source.plan(group.seed)?;
+        let dir = checking::simulate_and_check(&args.out, &plan)?;
+        group.run_dir = Some(dir.display_path().display().to_string());
     }
-    stdout::print(&report::text(&explored));
-    Ok(exit::of_verdict(explored.verdict(), explored.runs() < args.runs))
+    stdout::print(&report::format_summary(&explored));
+    Ok(exit::code_for_verdict(explored.verdict(), explored.n_runs() < args.runs))
 }
 
 /// Returns the command that repeats one run, apart from its seed: `argv` without the options that
 /// apply to many runs.
-fn repeat(typed: impl Iterator<Item = String>) -> String {
-    const OF_MANY: [&str; 4] = ["--runs", "--jobs", "--out", "--seed"];
-    let (mut words, mut is_value) = (vec!["squall".to_owned()], false);
-    for word in typed {
+fn single_run_command(argv: impl Iterator<Item = String>) -> String {
+    const BATCH_OPTIONS: [&str; 4] = ["--runs", "--jobs", "--out", "--seed"];
+    let (mut args, mut is_value) = (vec!["squall".to_owned()], false);
+    for arg in argv {
         if std::mem::take(&mut is_value) {
             continue;
         }
-        match OF_MANY.iter().find_map(|flag| word.strip_prefix(flag)) {
+        match BATCH_OPTIONS.iter().find_map(|flag| arg.strip_prefix(flag)) {
             Some("") => is_value = true,
             Some(rest) if rest.starts_with('=') => {}
-            _ => words.push(crate::report::hints::pasted(Path::new(&word))),
+            _ => args.push(crate::report::hints::shell_quote_path(Path::new(&arg))),
         }
     }
-    words.join(" ")
+    args.join(" ")
 }
 
 /// Reads the arguments of runs from stdin, one JSON list per line, and writes each simulated
@@ -177,14 +180,14 @@ pub(super) fn serve_batch() -> Result<u8> {
     let _ = rustix::process::nice(19);
     let mut out = std::io::stdout().lock();
     for line in std::io::stdin().lock().lines() {
-        let words: Vec<String> =
+        let args: Vec<String> =
             codec::from_json(&line.context("cannot read the next run to simulate")?)
                 .context("cannot parse the arguments of the run to simulate")?;
-        let outcome = explore::play(&of_words(&words)?);
-        let line = codec::json(&outcome);
+        let outcome = explore::simulate_and_summarise(&plan_from_args(&args)?);
+        let line = codec::to_json(&outcome);
         writeln!(out, "{line}").and_then(|()| out.flush()).context("cannot write the result")?;
     }
-    Ok(exit::of_verdict(Verdict::Valid, false))
+    Ok(exit::code_for_verdict(Verdict::Valid, false))
 }
 
 #[cfg(test)]
@@ -192,9 +195,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_for_one_run_leaves_out_what_is_about_many() {
+    fn the_single_run_command_omits_batch_options() {
         let typed = "sim raft --nodes 5 --runs 100 --seed=7 --out x --jobs=2 --cas 50";
         let words = typed.split(' ').map(str::to_owned);
-        assert_eq!(repeat(words), "squall sim raft --nodes 5 --cas 50");
+        assert_eq!(single_run_command(words), "squall sim raft --nodes 5 --cas 50");
     }
 }

@@ -11,7 +11,7 @@ use crate::campaign::zoo::{self, Options};
 use crate::exit::{self, usage};
 use crate::parse::duration::parse_time_ms;
 use crate::report::stdout;
-use crate::seed::draw_seed;
+use crate::seed::random_seed;
 
 /// What `squall zoo` takes.
 #[derive(Debug, clap::Args)]
@@ -67,11 +67,11 @@ pub(super) struct ZooArgs {
 
 /// Runs the zoo. Returns 1 for a false positive, 2 if fewer bugs were found than expected, or else
 /// 0.
-pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
-    let seed = args.seed.map_or_else(draw_seed, Ok)?;
-    stdout::note(&format!("seed {seed}"));
+pub(super) fn run_zoo(args: &ZooArgs) -> Result<u8> {
+    let seed = args.seed.map_or_else(random_seed, Ok)?;
+    stdout::print_note(&format!("seed {seed}"));
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let folder = create_folder(&args.out, seed)?;
+    let dir = create_results_dir(&args.out, seed)?;
     let options = Options {
         bugs: args.bugs.clone(),
         budget: Duration::from_millis(args.budget),
@@ -80,29 +80,29 @@ pub(super) fn visit(args: &ZooArgs) -> Result<u8> {
         seed,
         simulated: args.simulated,
         jobs: args.jobs.map_or(cores * 3, usize::from),
-        folder: folder.clone(),
+        folder: dir.clone(),
     };
-    let visit = zoo::visit_with(&options, args.hints)
+    let result = zoo::run_zoo_with_hints(&options, args.hints)
         // Remove the empty directory if the session never started.
-        .inspect_err(|_| drop(std::fs::remove_dir(&folder)))?;
-    stdout::print(if args.json { &visit.json } else { &visit.text });
-    stdout::note(&format!("results saved in {}", folder.display()));
+        .inspect_err(|_| drop(std::fs::remove_dir(&dir)))?;
+    stdout::print(if args.json { &result.json } else { &result.text });
+    stdout::print_note(&format!("results saved in {}", dir.display()));
     Ok(match args.expect {
-        _ if visit.false_alarms > 0 => exit::INVALID,
-        _ if visit.interrupted => exit::INTERRUPTED,
-        Some(least) if visit.found < least => exit::UNKNOWN,
+        _ if result.false_alarms > 0 => exit::INVALID,
+        _ if result.interrupted => exit::INTERRUPTED,
+        Some(least) if result.found < least => exit::UNKNOWN,
         _ => exit::VALID,
     })
 }
 
 /// Creates the session's results directory, named after the time and the seed.
-fn create_folder(out: &Path, seed: u64) -> Result<PathBuf> {
-    let folder = out.join(format!("zoo-{}-seed{seed}", Utc::now().format("%Y%m%dT%H%M%SZ")));
-    std::fs::create_dir_all(out).and_then(|()| std::fs::create_dir(&folder)).map_err(|error| {
+fn create_results_dir(out: &Path, seed: u64) -> Result<PathBuf> {
+    let dir = out.join(format!("zoo-{}-seed{seed}", Utc::now().format("%Y%m%dT%H%M%SZ")));
+    std::fs::create_dir_all(out).and_then(|()| std::fs::create_dir(&dir)).map_err(|error| {
         usage(
-            format!("cannot create `{}`: {error}", folder.display()),
+            format!("cannot create `{}`: {error}", dir.display()),
             "choose a writable directory with `--out DIR`",
         )
     })?;
-    Ok(folder)
+    Ok(dir)
 }

@@ -17,22 +17,22 @@ const BACK_OFF_MS_MAX: u64 = 250;
 pub struct BackOff {
     /// Number of attempts since a node was last reached.
     misses: u32,
-    pauses: ChaCha8Rng,
+    rng: ChaCha8Rng,
 }
 
 impl BackOff {
     /// Creates the back-off of one client, which gets its own random stream.
-    pub fn new(seed: u64, seat: u32) -> BackOff {
+    pub fn new(seed: u64, client_index: u32) -> BackOff {
         let mut key = [0u8; 32];
         key[..8].copy_from_slice(&seed.to_le_bytes());
         key[8..23].copy_from_slice(b"client.back-off");
-        let mut pauses = ChaCha8Rng::from_seed(key);
-        pauses.set_stream(u64::from(seat));
-        BackOff { misses: 0, pauses }
+        let mut rng = ChaCha8Rng::from_seed(key);
+        rng.set_stream(u64::from(client_index));
+        BackOff { misses: 0, rng }
     }
 
     /// Records whether an attempt reached its node. Success resets the back-off.
-    pub fn count(&mut self, was_reached: bool) {
+    pub fn record_attempt(&mut self, was_reached: bool) {
         self.misses = if was_reached { 0 } else { self.misses.saturating_add(1) };
     }
 
@@ -43,12 +43,12 @@ impl BackOff {
             .checked_shl(doublings.min(16))
             .unwrap_or(BACK_OFF_MS_MAX)
             .min(BACK_OFF_MS_MAX);
-        Some(Duration::from_micros(self.pauses.random_range(0..=bound_ms * 1000)))
+        Some(Duration::from_micros(self.rng.random_range(0..=bound_ms * 1000)))
     }
 
     /// Returns a uniformly random pause of up to `bound_ns` before a retry.
     pub fn jitter_ns(&mut self, bound_ns: u64) -> u64 {
-        self.pauses.random_range(0..=bound_ns)
+        self.rng.random_range(0..=bound_ns)
     }
 }
 
@@ -58,12 +58,12 @@ mod tests {
 
     #[test]
     fn pauses_grow_to_a_quarter_of_a_second_and_differ_between_clients() {
-        let pauses = |seat: u32| {
-            let mut back_off = BackOff::new(7, seat);
-            back_off.count(true);
+        let pauses = |client_index: u32| {
+            let mut back_off = BackOff::new(7, client_index);
+            back_off.record_attempt(true);
             assert_eq!(back_off.pause(), None, "nothing was missed yet");
             let mut miss = || {
-                back_off.count(false);
+                back_off.record_attempt(false);
                 back_off.pause().expect("a node was missed")
             };
             (0..100).map(|_| miss()).collect::<Vec<_>>()

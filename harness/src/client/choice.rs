@@ -1,181 +1,202 @@
 //! Selects the node for a client's next attempt: always the same node, the next one after a
 //! failure, or the leader.
 
-use squall_workloads::{CONFLICT, MISMATCH, OVERDRAWN, Outcome};
+use squall_workloads::{CONFLICT, ClientOutcome, MISMATCH, OVERDRAWN};
 
 use super::Bind;
 
 /// One in this many leader-following clients stays pinned to its node. Otherwise all clients would
 /// be on the old leader when it is partitioned, and none would write to the new one meanwhile.
-const FOLLOWERS_PER_RESIDENT: u32 = 5;
+const CLIENTS_PER_PINNED: u32 = 5;
 
 /// Error kinds that are normal responses from a healthy store.
-pub(crate) const ANSWERS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
+pub(crate) const EXPECTED_ERRORS: [&str; 3] = [MISMATCH, CONFLICT, OVERDRAWN];
 
 /// Tracks a client's current node, and whether its last attempt calls for switching to another.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeChoice {
+pub(crate) struct NodeSelector {
     bind: Bind,
     /// Whether the client stays on its node after a timeout, as half do with [`Bind::Follow`].
-    is_loyal: bool,
+    stays_on_timeout: bool,
     n_members: usize,
-    at: usize,
+    current: usize,
     /// Whether the last attempt failed, so that a client not bound to its node should switch.
     failed: bool,
     /// Name of the node that the last error redirected to.
-    pointed_to: Option<String>,
+    redirect: Option<String>,
     /// Whether a redirect, which shows that the store has a leader, switches the client to
     /// [`Bind::Follow`].
-    heeds_redirects: bool,
+    follows_redirects: bool,
 }
 
 /// The destination of a client's next attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
+pub(crate) enum NextNode {
     /// The node with this index.
     Node(usize),
     /// The leader if one is found, or else the node with this index.
     LeaderOr(usize),
 }
 
-impl NodeChoice {
+impl NodeSelector {
     /// Creates the selector of client `number`, which starts on node `number % n_members`.
-    pub(crate) fn new(bind: Bind, number: u32, n_members: usize) -> NodeChoice {
-        let stays = bind == Bind::Follow && number % FOLLOWERS_PER_RESIDENT == 2;
-        NodeChoice {
+    pub(crate) fn new(bind: Bind, number: u32, n_members: usize) -> NodeSelector {
+        let stays = bind == Bind::Follow && number % CLIENTS_PER_PINNED == 2;
+        NodeSelector {
             bind: if stays { Bind::Node } else { bind },
-            is_loyal: bind == Bind::Follow && number % 2 == 1,
+            stays_on_timeout: bind == Bind::Follow && number % 2 == 1,
             n_members,
-            at: number as usize % n_members,
+            current: number as usize % n_members,
             failed: bind == Bind::Leader,
-            pointed_to: None,
-            heeds_redirects: false,
+            redirect: None,
+            follows_redirects: false,
         }
     }
 
     /// Makes a node-bound client follow redirects, for stores whose leader is known only from
     /// those.
-    pub(crate) fn heeding_redirects(self) -> NodeChoice {
-        NodeChoice { heeds_redirects: self.bind == Bind::Node, ..self }
+    pub(crate) fn with_redirects(self) -> NodeSelector {
+        NodeSelector { follows_redirects: self.bind == Bind::Node, ..self }
     }
 
     /// Returns the index of the current node.
-    pub(crate) fn at(&self) -> usize {
-        self.at
+    pub(crate) fn current_node(&self) -> usize {
+        self.current
     }
 
     /// Chooses the node for the next attempt, or returns `None` to keep the node and its
     /// connection. `index_of` looks up a node by name.
-    pub(crate) fn next(&mut self, place_of: impl Fn(&str) -> Option<usize>) -> Option<Goal> {
+    pub(crate) fn next_node(
+        &mut self,
+        index_of: impl Fn(&str) -> Option<usize>,
+    ) -> Option<NextNode> {
         if !self.failed || self.bind == Bind::Node {
             return None;
         }
         self.failed = false;
-        let pointed_to = self.pointed_to.take().and_then(|name| place_of(&name));
-        let next = (self.at + 1) % self.n_members;
-        Some(match (pointed_to, self.bind) {
-            (Some(place), _) => Goal::Node(place),
-            (None, Bind::Leader) => Goal::LeaderOr(next),
-            (None, _) => Goal::Node(next),
+        let redirect = self.redirect.take().and_then(|name| index_of(&name));
+        let next = (self.current + 1) % self.n_members;
+        Some(match (redirect, self.bind) {
+            (Some(index), _) => NextNode::Node(index),
+            (None, Bind::Leader) => NextNode::LeaderOr(next),
+            (None, _) => NextNode::Node(next),
         })
     }
 
     /// Makes the node with this index the current one.
-    pub(crate) fn go_to(&mut self, place: usize) {
-        self.at = place;
+    pub(crate) fn switch_to(&mut self, index: usize) {
+        self.current = index;
     }
 
     /// Records the outcome of an attempt. `was_prepared` is false if the operation was never sent.
-    pub(crate) fn after(&mut self, outcome: &Outcome, was_prepared: bool) {
+    pub(crate) fn record_outcome(&mut self, outcome: &ClientOutcome, was_prepared: bool) {
         self.failed |= match outcome {
-            Outcome::Ok(_) => false,
+            ClientOutcome::Ok(_) => false,
             // The node responded normally, even though the operation failed.
-            Outcome::Failed(note) if ANSWERS.contains(&&*note.kind) => false,
-            Outcome::Failed(note) | Outcome::Unknown(note) => {
-                !(was_prepared && self.is_loyal && note.kind == "timeout")
+            ClientOutcome::Failed(note) if EXPECTED_ERRORS.contains(&&*note.kind) => false,
+            ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) => {
+                !(was_prepared && self.stays_on_timeout && note.kind == "timeout")
             }
         };
-        if let Outcome::Failed(note) = outcome {
-            self.pointed_to.clone_from(&note.leader);
-            if self.heeds_redirects && note.leader.is_some() {
+        if let ClientOutcome::Failed(note) = outcome {
+            self.redirect.clone_from(&note.leader);
+            if self.follows_redirects && note.leader.is_some() {
                 self.bind = Bind::Follow;
             }
         }
     }
 
     /// Records that the node did not respond in time.
-    pub(crate) fn after_silence(&mut self) {
-        self.failed |= !self.is_loyal;
+    pub(crate) fn record_timeout(&mut self) {
+        self.failed |= !self.stays_on_timeout;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use squall_workloads::{ErrorNote, Seen};
+    use squall_workloads::{ObservedValue, OperationError};
 
     use super::*;
 
-    fn failed(kind: &'static str, leader: Option<&str>) -> Outcome {
+    fn failed(kind: &'static str, leader: Option<&str>) -> ClientOutcome {
         let leader = leader.map(str::to_owned);
-        Outcome::Failed(ErrorNote { leader, ..ErrorNote::new(kind, "") })
+        ClientOutcome::Failed(OperationError { leader, ..OperationError::new(kind, "") })
     }
 
-    fn lost(kind: &'static str) -> Outcome {
-        Outcome::Unknown(ErrorNote::new(kind, ""))
+    fn unknown(kind: &'static str) -> ClientOutcome {
+        ClientOutcome::Unknown(OperationError::new(kind, ""))
     }
 
     /// Returns where client `number` goes after `outcome`, in a cluster of five nodes.
-    fn after(bind: Bind, number: u32, outcome: &Outcome) -> Option<Goal> {
-        let mut choice = NodeChoice::new(bind, number, 5);
+    fn next_node_after(bind: Bind, number: u32, outcome: &ClientOutcome) -> Option<NextNode> {
+        let mut choice = NodeSelector::new(bind, number, 5);
         choice.failed = false;
-        choice.after(outcome, true);
-        choice.next(|name| name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1))
+        choice.record_outcome(outcome, true);
+        choice.next_node(|name| name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1))
     }
 
     #[test]
     fn a_client_bound_to_a_node_stays_whatever_happens() {
-        for outcome in [failed("not-leader", Some("n4")), lost("timeout"), lost("connection-lost")]
+        for outcome in
+            [failed("not-leader", Some("n4")), unknown("timeout"), unknown("connection-lost")]
         {
-            assert_eq!(after(Bind::Node, 2, &outcome), None);
+            assert_eq!(next_node_after(Bind::Node, 2, &outcome), None);
         }
     }
 
     #[test]
     fn a_client_that_is_sent_elsewhere_follows_from_then_on() {
-        let place_of = |name: &str| name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1);
-        let mut choice = NodeChoice::new(Bind::Node, 2, 5).heeding_redirects();
-        choice.after(&lost("connection-lost"), true);
-        assert_eq!(choice.next(place_of), None, "nobody has said that another node leads");
-        choice.after(&failed("refused", Some("n4")), true);
-        assert_eq!(choice.next(place_of), Some(Goal::Node(3)));
-        choice.go_to(3);
-        choice.after(&lost("connection-lost"), true);
-        assert_eq!(choice.next(place_of), Some(Goal::Node(4)), "the leader is gone");
+        let index_of = |name: &str| name.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1);
+        let mut choice = NodeSelector::new(Bind::Node, 2, 5).with_redirects();
+        choice.record_outcome(&unknown("connection-lost"), true);
+        assert_eq!(choice.next_node(index_of), None, "nobody has said that another node leads");
+        choice.record_outcome(&failed("refused", Some("n4")), true);
+        assert_eq!(choice.next_node(index_of), Some(NextNode::Node(3)));
+        choice.switch_to(3);
+        choice.record_outcome(&unknown("connection-lost"), true);
+        assert_eq!(choice.next_node(index_of), Some(NextNode::Node(4)), "the leader is gone");
     }
 
     #[test]
     fn one_of_five_followers_stays_at_its_node() {
-        let lost = lost("connection-lost");
-        let staying = (0..10).filter(|number| after(Bind::Follow, *number, &lost).is_none());
+        let lost = unknown("connection-lost");
+        let staying =
+            (0..10).filter(|number| next_node_after(Bind::Follow, *number, &lost).is_none());
         assert_eq!(staying.collect::<Vec<_>>(), [2, 7]);
-        assert!((0..10).all(|number| after(Bind::Any, number, &lost).is_some()));
+        assert!((0..10).all(|number| next_node_after(Bind::Any, number, &lost).is_some()));
     }
 
     #[test]
     fn others_follow_a_refusal_and_else_take_the_next_node() {
         for bind in [Bind::Any, Bind::Follow, Bind::Leader] {
-            assert_eq!(after(bind, 4, &failed("not-leader", Some("n1"))), Some(Goal::Node(0)));
-            assert_eq!(after(bind, 4, &Outcome::Ok(Seen::Nothing)), None);
-            assert_eq!(after(bind, 4, &failed(MISMATCH, None)), None, "that is an answer");
+            assert_eq!(
+                next_node_after(bind, 4, &failed("not-leader", Some("n1"))),
+                Some(NextNode::Node(0))
+            );
+            assert_eq!(next_node_after(bind, 4, &ClientOutcome::Ok(ObservedValue::Nothing)), None);
+            assert_eq!(
+                next_node_after(bind, 4, &failed(MISMATCH, None)),
+                None,
+                "that is an answer"
+            );
         }
-        assert_eq!(after(Bind::Any, 4, &failed("no-quorum", None)), Some(Goal::Node(0)));
-        assert_eq!(after(Bind::Leader, 4, &failed("no-quorum", None)), Some(Goal::LeaderOr(0)));
+        assert_eq!(
+            next_node_after(Bind::Any, 4, &failed("no-quorum", None)),
+            Some(NextNode::Node(0))
+        );
+        assert_eq!(
+            next_node_after(Bind::Leader, 4, &failed("no-quorum", None)),
+            Some(NextNode::LeaderOr(0))
+        );
     }
 
     #[test]
     fn every_other_follower_stays_through_a_timeout_and_nothing_else() {
-        assert_eq!(after(Bind::Follow, 1, &lost("timeout")), None);
-        assert_eq!(after(Bind::Follow, 4, &lost("timeout")), Some(Goal::Node(0)));
-        assert_eq!(after(Bind::Follow, 1, &lost("connection-lost")), Some(Goal::Node(2)));
+        assert_eq!(next_node_after(Bind::Follow, 1, &unknown("timeout")), None);
+        assert_eq!(next_node_after(Bind::Follow, 4, &unknown("timeout")), Some(NextNode::Node(0)));
+        assert_eq!(
+            next_node_after(Bind::Follow, 1, &unknown("connection-lost")),
+            Some(NextNode::Node(2))
+        );
     }
 }

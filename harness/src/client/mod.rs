@@ -7,13 +7,17 @@
 mod back_off;
 mod bind;
 mod choice;
-mod course;
 pub(crate) mod final_reads;
+mod lifecycle;
 mod session;
 
 pub use self::back_off::BackOff;
 pub use self::bind::Bind;
-pub(crate) use self::choice::{ANSWERS, Goal, NodeChoice};
-pub use self::course::{ClientReport, Seat, settle};
-pub(crate) use self::course::{Course, Next};
-pub(crate) use self::session::Session;
+pub(crate) use self::choice::{EXPECTED_ERRORS, NextNode, NodeSelector};
+pub(crate) use self::lifecycle::{AttemptDecision, ClientLifecycle};
+pub use self::lifecycle::{ClientIndex, ClientReport, fail_indeterminate_read};
+pub(crate) use self::session::StoreSession;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ClientIndex as Seat, fail_indeterminate_read as settle};

@@ -1,18 +1,18 @@
 //! Tracks a client's session with the store, which makes a retried command apply at most once.
 
-use squall_workloads::{ErrorNote, Stamp};
+use squall_workloads::{IdempotencyKey, OperationError};
 
 /// A client's session with a store that deduplicates commands by session.
 #[derive(Debug, Default)]
-pub(crate) struct Session {
+pub(crate) struct StoreSession {
     /// Session ID assigned by the store. `None` before a session opens and after it expires.
     id: Option<u64>,
     /// The last command and the session in which it was first sent. A retry in another session
     /// could apply the command twice.
-    last: Option<(Stamp, u64)>,
+    last: Option<(IdempotencyKey, u64)>,
 }
 
-impl Session {
+impl StoreSession {
     /// Returns whether the client has a session.
     pub(crate) fn is_open(&self) -> bool {
         self.id.is_some()
@@ -32,10 +32,13 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the command's first attempt was sent in a session that has since ended.
-    pub(crate) fn of_command(&mut self, stamp: Stamp) -> Result<Option<u64>, ErrorNote> {
+    pub(crate) fn session_for_command(
+        &mut self,
+        stamp: IdempotencyKey,
+    ) -> Result<Option<u64>, OperationError> {
         let Some(id) = self.id else { return Ok(None) };
         match self.last {
-            Some((same, of)) if same == stamp && of != id => Err(ErrorNote::new(
+            Some((same, first_id)) if same == stamp && first_id != id => Err(OperationError::new(
                 "session-lost",
                 "the session of the first attempt has ended; a retry in a new session could apply the command twice",
             )),

@@ -11,7 +11,7 @@ const FILE_BYTES_MAX: u64 = 128 << 20;
 pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    text(bytes, FILE_BYTES_MAX, "file")
+    into_bounded_string(bytes, FILE_BYTES_MAX, "file")
 }
 
 /// Reads a line of at most `bytes_max` bytes without its terminator, or returns `None` at end of
@@ -24,10 +24,10 @@ pub(crate) fn read_line(source: impl BufRead, bytes_max: u64) -> io::Result<Opti
     if bytes.pop_if(|byte| *byte == b'\n').is_some() {
         bytes.pop_if(|byte| *byte == b'\r');
     }
-    text(bytes, bytes_max, "line").map(Some)
+    into_bounded_string(bytes, bytes_max, "line").map(Some)
 }
 
-fn text(bytes: Vec<u8>, bytes_max: u64, what: &str) -> io::Result<String> {
+fn into_bounded_string(bytes: Vec<u8>, bytes_max: u64, what: &str) -> io::Result<String> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     if bytes.len() as u64 > bytes_max {
         return Err(invalid(format!("the {what} is longer than {bytes_max} bytes")));

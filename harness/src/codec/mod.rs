@@ -6,12 +6,12 @@
 //! input, such as a store's responses, goes straight to `serde_json`.
 
 mod bounded;
+mod document;
+mod locate;
 mod ordered;
-mod place;
 mod print;
 mod tree;
 mod unique;
-mod written;
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -21,24 +21,24 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub(crate) use self::bounded::{read_file, read_line};
-pub(crate) use self::print::{json, pretty, value};
-pub(crate) use self::written::{SCHEMA, Written};
+pub(crate) use self::document::{SCHEMA, SourceDocument};
+pub(crate) use self::print::{to_json, to_pretty_json, to_value};
 
 /// A deserialisation error, as a message that includes its location.
 #[derive(Debug)]
-pub(crate) struct Wrong(String);
+pub(crate) struct DecodeError(String);
 
-impl fmt::Display for Wrong {
+impl fmt::Display for DecodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Wrong {}
+impl std::error::Error for DecodeError {}
 
-impl From<Wrong> for io::Error {
-    fn from(wrong: Wrong) -> io::Error {
-        io::Error::new(ErrorKind::InvalidData, wrong)
+impl From<DecodeError> for io::Error {
+    fn from(error: DecodeError) -> io::Error {
+        io::Error::new(ErrorKind::InvalidData, error)
     }
 }
 
@@ -46,27 +46,27 @@ impl From<Wrong> for io::Error {
 ///
 /// # Errors
 /// Returns the problem with its line and column.
-pub(crate) fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, Wrong> {
-    Written::json(text).and_then(|written| written.read()).map_err(Wrong)
+pub(crate) fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, DecodeError> {
+    SourceDocument::from_json(text).and_then(|written| written.deserialise()).map_err(DecodeError)
 }
 
 /// Deserialises a value from JSON bytes that Squall wrote.
 ///
 /// # Errors
 /// Fails if the bytes are not UTF-8, or if [`from_json`] fails.
-pub(crate) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Wrong> {
-    from_json(std::str::from_utf8(bytes).map_err(|error| Wrong(error.to_string()))?)
+pub(crate) fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    from_json(std::str::from_utf8(bytes).map_err(|error| DecodeError(error.to_string()))?)
 }
 
 /// Deserialises a type from a JSON value. Unknown fields are ignored unless the type denies them.
 ///
 /// # Errors
 /// Returns the problem with the path of its field.
-pub(crate) fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Wrong> {
-    tree::read(value).map_err(|mistake| Wrong(mistake.to_string()))
+pub(crate) fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, DecodeError> {
+    tree::deserialise(value).map_err(|error| DecodeError(error.to_string()))
 }
 
 /// Serialises `value` as TOML for manual editing, preserving the order of its fields.
-pub(crate) fn toml<T: Serialize + ?Sized>(value: &T) -> String {
-    ordered::toml(&json(value))
+pub(crate) fn to_toml<T: Serialize + ?Sized>(value: &T) -> String {
+    ordered::json_to_toml(&to_json(value))
 }

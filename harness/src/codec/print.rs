@@ -11,22 +11,22 @@ use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
 use serde_json::{Serializer, Value};
 
 /// Serialises `value` as compact JSON on one line.
-pub(crate) fn json<T: Serialize + ?Sized>(value: &T) -> String {
-    written(value, JsonLayout::Compact)
+pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
+    serialise(value, JsonLayout::Compact)
 }
 
 /// Serialises `value` as indented JSON.
-pub(crate) fn pretty<T: Serialize + ?Sized>(value: &T) -> String {
-    written(value, JsonLayout::Pretty(PrettyFormatter::new()))
+pub(crate) fn to_pretty_json<T: Serialize + ?Sized>(value: &T) -> String {
+    serialise(value, JsonLayout::Pretty(PrettyFormatter::new()))
 }
 
 /// Converts `value` to a JSON tree directly, without going through text, from which `serde_json`
 /// may parse the last digit of a float wrongly.
-pub(crate) fn value<T: Serialize + ?Sized>(value: &T) -> Value {
+pub(crate) fn to_value<T: Serialize + ?Sized>(value: &T) -> Value {
     serde_json::to_value(value).expect("types of the program have keys that are texts")
 }
 
-fn written<T: Serialize + ?Sized>(value: &T, layout: JsonLayout) -> String {
+fn serialise<T: Serialize + ?Sized>(value: &T, layout: JsonLayout) -> String {
     let mut serializer = Serializer::with_formatter(Vec::with_capacity(256), layout);
     value.serialize(&mut serializer).expect("types of the program have keys that are texts");
     String::from_utf8(serializer.into_inner()).expect("serde_json writes UTF-8")
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[derive(serde::Serialize)]
-    enum Kind {
+    enum SampleEnum {
         Unit,
         New(u8),
         Pair(u8, f32),
@@ -79,11 +79,11 @@ mod tests {
     #[test]
     fn both_styles_are_those_of_serde_json() {
         let kinds = [
-            Kind::Unit,
-            Kind::New(1),
-            Kind::Pair(2, 0.1),
-            Kind::Fields { a: 'ä', none: None },
-            Kind::Empty {},
+            SampleEnum::Unit,
+            SampleEnum::New(1),
+            SampleEnum::Pair(2, 0.1),
+            SampleEnum::Fields { a: 'ä', none: None },
+            SampleEnum::Empty {},
         ];
         let tree = json!({
             "list": [1, [], {}, [null, true]],
@@ -91,22 +91,22 @@ mod tests {
         });
         let raw = to_raw_value(&json!(["raw", {"a": 1}])).unwrap();
         let all = (kinds, BTreeMap::from([(-3, [1_u64 << 63]), (12, [0])]), tree, raw);
-        assert_eq!(super::json(&all), serde_json::to_string(&all).unwrap());
-        assert_eq!(pretty(&all), serde_json::to_string_pretty(&all).unwrap());
-        assert_eq!(value(&all.2), all.2);
+        assert_eq!(super::to_json(&all), serde_json::to_string(&all).unwrap());
+        assert_eq!(to_pretty_json(&all), serde_json::to_string_pretty(&all).unwrap());
+        assert_eq!(to_value(&all.2), all.2);
     }
 
     #[test]
     fn a_fraction_in_a_tree_keeps_every_digit() {
         for step in 1..20_000 {
             let fraction = 1.0 / f64::from(step);
-            assert_eq!(value(&fraction), fraction);
+            assert_eq!(to_value(&fraction), fraction);
         }
     }
 
     #[test]
     #[should_panic(expected = "keys that are texts")]
     fn a_list_is_not_a_key() {
-        super::json(&BTreeMap::from([([1], 2)]));
+        super::to_json(&BTreeMap::from([([1], 2)]));
     }
 }

@@ -13,37 +13,37 @@ use serde_json::{Map, Number, Value};
 ///
 /// # Errors
 /// Returns the problem with the path to the offending value.
-pub(super) fn read<T: DeserializeOwned>(value: &Value) -> Result<T, Mistake> {
-    T::deserialize(Node(value))
+pub(super) fn deserialise<T: DeserializeOwned>(value: &Value) -> Result<T, TreeError> {
+    T::deserialize(ValueDeserializer(value))
 }
 
 /// One segment of a path into a value: a field name or an array index.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ValuePathSegment {
     Field(String),
     Item(usize),
 }
 
 /// A deserialisation error with its path. Boxed, since every function of every type returns it.
 #[derive(Debug)]
-pub(super) struct Mistake(Box<Inner>);
+pub(super) struct TreeError(Box<TreeErrorDetails>);
 
 #[derive(Debug, Default)]
-struct Inner {
-    what: String,
+struct TreeErrorDetails {
+    message: String,
     /// Path to the offending value, outermost segment first.
-    steps: Vec<Step>,
+    path: Vec<ValuePathSegment>,
     /// Whether the error is in the key of the last segment rather than in its value.
     is_about_key: bool,
 }
 
-impl Mistake {
-    pub(super) fn what(&self) -> &str {
-        &self.0.what
+impl TreeError {
+    pub(super) fn message(&self) -> &str {
+        &self.0.message
     }
 
-    pub(super) fn steps(&self) -> &[Step] {
-        &self.0.steps
+    pub(super) fn path(&self) -> &[ValuePathSegment] {
+        &self.0.path
     }
 
     pub(super) fn is_about_key(&self) -> bool {
@@ -51,50 +51,53 @@ impl Mistake {
     }
 
     /// Prepends `field` to the error's path.
-    pub(super) fn below(self, field: &str) -> Mistake {
-        self.after(Step::Field(field.into()))
+    pub(super) fn within_field(self, field: &str) -> TreeError {
+        self.prepend_segment(ValuePathSegment::Field(field.into()))
     }
 
-    fn after(mut self, step: Step) -> Mistake {
-        self.0.steps.insert(0, step);
+    fn prepend_segment(mut self, segment: ValuePathSegment) -> TreeError {
+        self.0.path.insert(0, segment);
         self
     }
 
-    fn about_key(mut self, key: &str) -> Mistake {
+    fn at_key(mut self, key: &str) -> TreeError {
         self.0.is_about_key = true;
-        self.below(key)
+        self.within_field(key)
     }
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for TreeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0.what)?;
-        for (place, step) in self.0.steps.iter().enumerate() {
-            let before = if place == 0 { " in " } else { "." };
-            match step {
-                Step::Field(name) => write!(formatter, "{before}{name}")?,
-                Step::Item(at) => write!(formatter, "{before}{at}")?,
+        formatter.write_str(&self.0.message)?;
+        for (index, segment) in self.0.path.iter().enumerate() {
+            let before = if index == 0 { " in " } else { "." };
+            match segment {
+                ValuePathSegment::Field(name) => write!(formatter, "{before}{name}")?,
+                ValuePathSegment::Item(at) => write!(formatter, "{before}{at}")?,
             }
         }
         Ok(())
     }
 }
 
-impl std::error::Error for Mistake {}
+impl std::error::Error for TreeError {}
 
-impl de::Error for Mistake {
-    fn custom<T: fmt::Display>(what: T) -> Mistake {
-        Mistake(Box::new(Inner { what: what.to_string(), ..Inner::default() }))
+impl de::Error for TreeError {
+    fn custom<T: fmt::Display>(what: T) -> TreeError {
+        TreeError(Box::new(TreeErrorDetails {
+            message: what.to_string(),
+            ..TreeErrorDetails::default()
+        }))
     }
 }
 
 /// A deserialiser over a borrowed JSON value.
 #[derive(Clone, Copy)]
-struct Node<'a>(&'a Value);
+struct ValueDeserializer<'a>(&'a Value);
 
-impl Node<'_> {
+impl ValueDeserializer<'_> {
     /// Returns the error for a value whose JSON type is not the expected one.
-    fn unfit(self, expected: &dyn Expected) -> Mistake {
+    fn type_mismatch(self, expected: &dyn Expected) -> TreeError {
         let found = match self.0 {
             Value::Null => Unexpected::Unit,
             Value::Bool(value) => Unexpected::Bool(*value),
@@ -115,32 +118,32 @@ impl Node<'_> {
 /// compiled.
 macro_rules! only {
     ($kind:ident($value:ident) $visit:expr; $($name:ident)+) => {$(
-        fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+        fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
             match self.0 {
                 Value::$kind($value) => $visit($value, visitor),
-                _ => Err(self.unfit(&visitor)),
+                _ => Err(self.type_mismatch(&visitor)),
             }
         }
     )+};
 }
 
-impl<'de> Deserializer<'de> for Node<'_> {
-    type Error = Mistake;
+impl<'de> Deserializer<'de> for ValueDeserializer<'_> {
+    type Error = TreeError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         match self.0 {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(*value),
-            Value::Number(value) => number(value, visitor),
+            Value::Number(value) => visit_number(value, visitor),
             Value::String(value) => visitor.visit_str(value),
-            Value::Array(value) => list(value, visitor),
-            Value::Object(value) => table(value, visitor),
+            Value::Array(value) => visit_array(value, visitor),
+            Value::Object(value) => visit_object(value, visitor),
         }
     }
 
     only! { Bool(value) |value: &bool, visitor: V| visitor.visit_bool(*value); deserialize_bool }
     only! {
-        Number(value) number;
+        Number(value) visit_number;
         deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
         deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
         deserialize_f32 deserialize_f64
@@ -149,21 +152,21 @@ impl<'de> Deserializer<'de> for Node<'_> {
         String(value) |value: &str, visitor: V| visitor.visit_str(value);
         deserialize_char deserialize_str deserialize_string deserialize_identifier
     }
-    only! { Array(value) list; deserialize_seq }
-    only! { Object(value) table; deserialize_map }
+    only! { Array(value) visit_array; deserialize_seq }
+    only! { Object(value) visit_object; deserialize_map }
 
-    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         self.deserialize_any(visitor)
     }
 
-    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         self.deserialize_any(visitor)
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         match self.0 {
             Value::Null => visitor.visit_unit(),
-            _ => Err(self.unfit(&visitor)),
+            _ => Err(self.type_mismatch(&visitor)),
         }
     }
 
@@ -171,11 +174,11 @@ impl<'de> Deserializer<'de> for Node<'_> {
         self,
         _name: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         self.deserialize_unit(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         match self.0 {
             Value::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
@@ -186,7 +189,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         self,
         _name: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -194,7 +197,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         self,
         _length: usize,
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         self.deserialize_seq(visitor)
     }
 
@@ -203,7 +206,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         _name: &'static str,
         _length: usize,
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         self.deserialize_seq(visitor)
     }
 
@@ -212,7 +215,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
         _name: &'static str,
         _fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         self.deserialize_map(visitor)
     }
 
@@ -221,33 +224,33 @@ impl<'de> Deserializer<'de> for Node<'_> {
         _name: &'static str,
         _variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
-        let (word, value) = match self.0 {
-            Value::String(word) => (word, None),
+    ) -> Result<V::Value, TreeError> {
+        let (name, value) = match self.0 {
+            Value::String(name) => (name, None),
             Value::Object(fields) => match fields.iter().next() {
-                Some((word, value)) if fields.len() == 1 => (word, Some(value)),
-                _ => return Err(de::Error::custom(counted(fields.len()))),
+                Some((name, value)) if fields.len() == 1 => (name, Some(value)),
+                _ => return Err(de::Error::custom(field_count_message(fields.len()))),
             },
-            _ => return Err(self.unfit(&visitor)),
+            _ => return Err(self.type_mismatch(&visitor)),
         };
-        visitor.visit_enum(Choice { word, value })
+        visitor.visit_enum(EnumVariantAccess { name, value })
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         visitor.visit_unit()
     }
 }
 
 /// Returns the error message for an enum object that does not have exactly one field.
-fn counted(fields: usize) -> String {
-    let found = if fields == 0 { "none" } else { "several" };
+fn field_count_message(n_fields: usize) -> String {
+    let found = if n_fields == 0 { "none" } else { "several" };
     format!(
         "expected exactly one field here, found {found}: specify one fault per injection, one \
          event per `when`, and one node selector per target"
     )
 }
 
-fn number<'de, V: Visitor<'de>>(number: &Number, visitor: V) -> Result<V::Value, Mistake> {
+fn visit_number<'de, V: Visitor<'de>>(number: &Number, visitor: V) -> Result<V::Value, TreeError> {
     if let Some(value) = number.as_u64() {
         visitor.visit_u64(value)
     } else if let Some(value) = number.as_i64() {
@@ -257,65 +260,67 @@ fn number<'de, V: Visitor<'de>>(number: &Number, visitor: V) -> Result<V::Value,
     }
 }
 
-fn list<'de, V: Visitor<'de>>(items: &[Value], visitor: V) -> Result<V::Value, Mistake> {
-    let mut left = Items { items, at: 0 };
+fn visit_array<'de, V: Visitor<'de>>(items: &[Value], visitor: V) -> Result<V::Value, TreeError> {
+    let mut left = JsonSeqAccess { items, index: 0 };
     let value = visitor.visit_seq(&mut left)?;
-    if left.at < items.len() {
+    if left.index < items.len() {
         return Err(de::Error::invalid_length(items.len(), &"fewer elements in array"));
     }
     Ok(value)
 }
 
-struct Items<'a> {
+struct JsonSeqAccess<'a> {
     items: &'a [Value],
-    at: usize,
+    index: usize,
 }
 
-impl<'de> SeqAccess<'de> for &mut Items<'_> {
-    type Error = Mistake;
+impl<'de> SeqAccess<'de> for &mut JsonSeqAccess<'_> {
+    type Error = TreeError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
-    ) -> Result<Option<T::Value>, Mistake> {
-        let at = self.at;
+    ) -> Result<Option<T::Value>, TreeError> {
+        let at = self.index;
         let Some(item) = self.items.get(at) else { return Ok(None) };
-        self.at += 1;
-        seed.deserialize(Node(item)).map(Some).map_err(|mistake| mistake.after(Step::Item(at)))
+        self.index += 1;
+        seed.deserialize(ValueDeserializer(item))
+            .map(Some)
+            .map_err(|error| error.prepend_segment(ValuePathSegment::Item(at)))
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.items.len() - self.at)
+        Some(self.items.len() - self.index)
     }
 }
 
-fn table<'de, V: Visitor<'de>>(
+fn visit_object<'de, V: Visitor<'de>>(
     fields: &Map<String, Value>,
     visitor: V,
-) -> Result<V::Value, Mistake> {
-    visitor.visit_map(Fields { fields: fields.iter(), now: None })
+) -> Result<V::Value, TreeError> {
+    visitor.visit_map(JsonMapAccess { fields: fields.iter(), current: None })
 }
 
-struct Fields<'a> {
+struct JsonMapAccess<'a> {
     fields: serde_json::map::Iter<'a>,
-    now: Option<(&'a str, &'a Value)>,
+    current: Option<(&'a str, &'a Value)>,
 }
 
-impl<'de> MapAccess<'de> for Fields<'_> {
-    type Error = Mistake;
+impl<'de> MapAccess<'de> for JsonMapAccess<'_> {
+    type Error = TreeError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Mistake> {
+    ) -> Result<Option<K::Value>, TreeError> {
         let Some((key, value)) = self.fields.next() else { return Ok(None) };
-        self.now = Some((key, value));
-        seed.deserialize(Word(key)).map(Some).map_err(|mistake| mistake.about_key(key))
+        self.current = Some((key, value));
+        seed.deserialize(KeyDeserializer(key)).map(Some).map_err(|error| error.at_key(key))
     }
 
-    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Mistake> {
-        let (key, value) = self.now.expect("its key was read");
-        seed.deserialize(Node(value)).map_err(|mistake| mistake.below(key))
+    fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, TreeError> {
+        let (key, value) = self.current.expect("its key was read");
+        seed.deserialize(ValueDeserializer(value)).map_err(|error| error.within_field(key))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -325,12 +330,12 @@ impl<'de> MapAccess<'de> for Fields<'_> {
 
 /// A deserialiser for a map key or a variant name.
 #[derive(Clone, Copy)]
-struct Word<'a>(&'a str);
+struct KeyDeserializer<'a>(&'a str);
 
 /// Implements the methods for numeric and boolean keys, which JSON stores as strings.
 macro_rules! parsed {
     ($($name:ident $visit:ident $type:ty;)+) => {$(
-        fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+        fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
             match self.0.parse::<$type>() {
                 Ok(value) => visitor.$visit(value),
                 Err(_) => Err(de::Error::invalid_type(Unexpected::Str(self.0), &visitor)),
@@ -339,10 +344,10 @@ macro_rules! parsed {
     )+};
 }
 
-impl<'de> Deserializer<'de> for Word<'_> {
-    type Error = Mistake;
+impl<'de> Deserializer<'de> for KeyDeserializer<'_> {
+    type Error = TreeError;
 
-    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         visitor.visit_str(self.0)
     }
 
@@ -358,7 +363,7 @@ impl<'de> Deserializer<'de> for Word<'_> {
         deserialize_u64 visit_u64 u64;
     }
 
-    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Mistake> {
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, TreeError> {
         visitor.visit_some(self)
     }
 
@@ -366,7 +371,7 @@ impl<'de> Deserializer<'de> for Word<'_> {
         self,
         _name: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -375,7 +380,7 @@ impl<'de> Deserializer<'de> for Word<'_> {
         _name: &'static str,
         _variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
+    ) -> Result<V::Value, TreeError> {
         visitor.visit_enum(self.0.into_deserializer())
     }
 
@@ -386,62 +391,66 @@ impl<'de> Deserializer<'de> for Word<'_> {
 }
 
 /// The name and payload of an enum variant being deserialised.
-struct Choice<'a> {
-    word: &'a str,
+struct EnumVariantAccess<'a> {
+    name: &'a str,
     value: Option<&'a Value>,
 }
 
-impl<'de> EnumAccess<'de> for Choice<'_> {
-    type Error = Mistake;
+impl<'de> EnumAccess<'de> for EnumVariantAccess<'_> {
+    type Error = TreeError;
     type Variant = Self;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Mistake> {
-        let variant = seed.deserialize(Word(self.word)).map_err(|mistake| match self.value {
-            Some(_) => mistake.about_key(self.word),
-            None => mistake,
-        })?;
+    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), TreeError> {
+        let variant =
+            seed.deserialize(KeyDeserializer(self.name)).map_err(|error| match self.value {
+                Some(_) => error.at_key(self.name),
+                None => error,
+            })?;
         Ok((variant, self))
     }
 }
 
-impl<'a> Choice<'a> {
+impl<'a> EnumVariantAccess<'a> {
     /// Returns the variant's payload, or an error if it has none.
-    fn held(&self, expected: &str) -> Result<Node<'a>, Mistake> {
+    fn payload(&self, expected: &str) -> Result<ValueDeserializer<'a>, TreeError> {
         self.value
-            .map(Node)
+            .map(ValueDeserializer)
             .ok_or_else(|| de::Error::invalid_type(Unexpected::UnitVariant, &expected))
     }
 }
 
-impl<'de> VariantAccess<'de> for Choice<'_> {
-    type Error = Mistake;
+impl<'de> VariantAccess<'de> for EnumVariantAccess<'_> {
+    type Error = TreeError;
 
-    fn unit_variant(self) -> Result<(), Mistake> {
+    fn unit_variant(self) -> Result<(), TreeError> {
         match self.value {
             None | Some(Value::Null) => Ok(()),
-            Some(value) => Err(Node(value).unfit(&"unit variant").below(self.word)),
+            Some(value) => {
+                Err(ValueDeserializer(value).type_mismatch(&"unit variant").within_field(self.name))
+            }
         }
     }
 
-    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Mistake> {
-        seed.deserialize(self.held("newtype variant")?).map_err(|mistake| mistake.below(self.word))
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, TreeError> {
+        seed.deserialize(self.payload("newtype variant")?)
+            .map_err(|error| error.within_field(self.name))
     }
 
     fn tuple_variant<V: Visitor<'de>>(
         self,
         _length: usize,
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
-        let held = self.held("tuple variant")?;
-        held.deserialize_seq(visitor).map_err(|mistake| mistake.below(self.word))
+    ) -> Result<V::Value, TreeError> {
+        let payload = self.payload("tuple variant")?;
+        payload.deserialize_seq(visitor).map_err(|error| error.within_field(self.name))
     }
 
     fn struct_variant<V: Visitor<'de>>(
         self,
         _fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Mistake> {
-        let held = self.held("struct variant")?;
-        held.deserialize_map(visitor).map_err(|mistake| mistake.below(self.word))
+    ) -> Result<V::Value, TreeError> {
+        let payload = self.payload("struct variant")?;
+        payload.deserialize_map(visitor).map_err(|error| error.within_field(self.name))
     }
 }

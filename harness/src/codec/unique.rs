@@ -7,17 +7,17 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use serde_json::{Map, Number, Value};
 
 /// A JSON value that was verified to have no duplicate fields.
-pub(super) struct Unique(pub(super) Value);
+pub(super) struct UniqueKeysValue(pub(super) Value);
 
-impl<'de> Deserialize<'de> for Unique {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Unique, D::Error> {
-        deserializer.deserialize_any(Any).map(Unique)
+impl<'de> Deserialize<'de> for UniqueKeysValue {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<UniqueKeysValue, D::Error> {
+        deserializer.deserialize_any(UniqueKeysVisitor).map(UniqueKeysValue)
     }
 }
 
-struct Any;
+struct UniqueKeysVisitor;
 
-impl<'de> Visitor<'de> for Any {
+impl<'de> Visitor<'de> for UniqueKeysVisitor {
     type Value = Value;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,7 +50,7 @@ impl<'de> Visitor<'de> for Any {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
-        while let Some(Unique(item)) = items.next_element()? {
+        while let Some(UniqueKeysValue(item)) = items.next_element()? {
             list.push(item);
         }
         Ok(Value::Array(list))
@@ -62,7 +62,7 @@ impl<'de> Visitor<'de> for Any {
             if table.contains_key(&name) {
                 return Err(A::Error::custom(format_args!("duplicate field `{name}`")));
             }
-            let Unique(value) = fields.next_value()?;
+            let UniqueKeysValue(value) = fields.next_value()?;
             table.insert(name, value);
         }
         Ok(Value::Object(table))

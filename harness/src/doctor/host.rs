@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 /// Kernel and system settings of the host. A setting that this kernel lacks is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Host {
+pub struct HostSettings {
     /// Release of the running kernel, for example `6.18.44`.
     pub kernel: String,
     /// Effective user id.
     pub euid: u32,
     /// Linux distribution family, which determines package names.
-    pub distribution: Distribution,
+    pub distribution: LinuxDistribution,
     /// Container engine (`docker`, `podman`, `lxc`, `kubernetes`, …), if one was detected.
     pub container: Option<String>,
     /// True if this process has a seccomp filter (`Seccomp: 2` in /proc/self/status).
@@ -40,7 +40,7 @@ pub struct Host {
 /// Families of distributions that share package names and a package manager.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Distribution {
+pub enum LinuxDistribution {
     /// Debian and its derivatives, except Ubuntu.
     Debian,
     /// Ubuntu and derivatives.
@@ -56,30 +56,30 @@ pub enum Distribution {
     Other,
 }
 
-impl Host {
+impl HostSettings {
     /// Reads the host's settings. An unreadable file counts as an absent setting.
-    pub fn read() -> Host {
-        let status = text("/proc/self/status");
-        let mounts = mount_points(&text("/proc/self/mountinfo"));
-        let kernel = text("/proc/sys/kernel/osrelease").trim().to_owned();
-        Host {
+    pub fn read() -> HostSettings {
+        let status = read_or_empty("/proc/self/status");
+        let mounts = parse_mount_points(&read_or_empty("/proc/self/mountinfo"));
+        let kernel = read_or_empty("/proc/sys/kernel/osrelease").trim().to_owned();
+        HostSettings {
             euid: nix::unistd::geteuid().as_raw(),
-            distribution: distribution(&text("/etc/os-release")),
-            container: container(),
+            distribution: parse_distribution(&read_or_empty("/etc/os-release")),
+            container: detect_container(),
             seccomp_filter: status
                 .lines()
                 .any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2")),
             chrooted: !mounts.iter().any(|point| point == "/"),
             has_modules: ["/lib/modules", "/usr/lib/modules"]
                 .iter()
-                .any(|folder| Path::new(folder).join(&kernel).join("kernel").exists()),
-            covered_proc: mounts.into_iter().filter(|point| is_covering_proc(point)).collect(),
-            apparmor_restricts_userns: number(
+                .any(|dir| Path::new(dir).join(&kernel).join("kernel").exists()),
+            covered_proc: mounts.into_iter().filter(|point| masks_proc(point)).collect(),
+            apparmor_restricts_userns: read_sysctl(
                 "/proc/sys/kernel/apparmor_restrict_unprivileged_userns",
             ),
-            unprivileged_userns_clone: number("/proc/sys/kernel/unprivileged_userns_clone"),
-            max_user_namespaces: number("/proc/sys/user/max_user_namespaces"),
-            ptrace_scope: number("/proc/sys/kernel/yama/ptrace_scope"),
+            unprivileged_userns_clone: read_sysctl("/proc/sys/kernel/unprivileged_userns_clone"),
+            max_user_namespaces: read_sysctl("/proc/sys/user/max_user_namespaces"),
+            ptrace_scope: read_sysctl("/proc/sys/kernel/yama/ptrace_scope"),
             exe: std::env::current_exe().map(|path| path.display().to_string()).unwrap_or_default(),
             kernel,
         }
@@ -91,26 +91,26 @@ impl Host {
     }
 }
 
-fn text(path: &str) -> String {
+fn read_or_empty(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-fn number(path: &str) -> Option<u64> {
-    text(path).trim().parse().ok()
+fn read_sysctl(path: &str) -> Option<u64> {
+    read_or_empty(path).trim().parse().ok()
 }
 
 /// Returns the mount point (fifth field) of each line; see proc_pid_mountinfo(5).
-fn mount_points(mountinfo: &str) -> Vec<String> {
+fn parse_mount_points(mountinfo: &str) -> Vec<String> {
     mountinfo.lines().filter_map(|line| line.split(' ').nth(4)).map(str::to_owned).collect()
 }
 
 /// Returns true if a mount at `point` masks part of /proc. binfmt_misc is exempt, because the
 /// kernel allows mounts over that empty directory.
-fn is_covering_proc(point: &str) -> bool {
+fn masks_proc(point: &str) -> bool {
     point.starts_with("/proc/") && point != "/proc/sys/fs/binfmt_misc"
 }
 
-fn distribution(os_release: &str) -> Distribution {
+fn parse_distribution(os_release: &str) -> LinuxDistribution {
     let field = |name: &str| {
         os_release
             .lines()
@@ -119,26 +119,26 @@ fn distribution(os_release: &str) -> Distribution {
             .replace('"', "")
     };
     let names = format!("{} {}", field("ID="), field("ID_LIKE="));
-    let known = |name: &str| match name {
-        "ubuntu" => Some(Distribution::Ubuntu),
-        "debian" => Some(Distribution::Debian),
-        "fedora" | "rhel" | "centos" => Some(Distribution::Fedora),
-        "alpine" => Some(Distribution::Alpine),
-        "arch" => Some(Distribution::Arch),
+    let parse_id = |name: &str| match name {
+        "ubuntu" => Some(LinuxDistribution::Ubuntu),
+        "debian" => Some(LinuxDistribution::Debian),
+        "fedora" | "rhel" | "centos" => Some(LinuxDistribution::Fedora),
+        "alpine" => Some(LinuxDistribution::Alpine),
+        "arch" => Some(LinuxDistribution::Arch),
         _ => None,
     };
-    names.split_whitespace().find_map(known).unwrap_or_default()
+    names.split_whitespace().find_map(parse_id).unwrap_or_default()
 }
 
 /// Inode of the initial pid namespace (`PROC_PID_INIT_INO` in `include/linux/proc_ns.h`).
-const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
+const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";
 
 /// Detects a container engine from its marker files, environment variables or cgroup path. These
 /// are ignored in the initial pid namespace, because a VM may boot a root file system that was
 /// built for Docker.
-fn container() -> Option<String> {
+fn detect_container() -> Option<String> {
     if fs::read_link("/proc/self/ns/pid")
-        .is_ok_and(|namespace| namespace.as_os_str() == FIRST_PID_NAMESPACE)
+        .is_ok_and(|namespace| namespace.as_os_str() == INITIAL_PID_NAMESPACE)
     {
         return None;
     }
@@ -154,10 +154,10 @@ fn container() -> Option<String> {
     if let Ok(name) = std::env::var("container") {
         return Some(name.chars().filter(char::is_ascii_alphanumeric).take(20).collect());
     }
-    let cgroup = text("/proc/self/cgroup");
+    let cgroup = read_or_empty("/proc/self/cgroup");
     [("docker", "docker"), ("libpod", "podman"), ("kubepods", "kubernetes"), ("lxc", "lxc")]
         .iter()
-        .find(|(mark, _)| cgroup.contains(mark))
+        .find(|(marker, _)| cgroup.contains(marker))
         .map(|(_, name)| (*name).to_owned())
 }
 
@@ -167,20 +167,26 @@ mod tests {
 
     #[test]
     fn reads_the_distribution_or_its_parent() {
-        assert_eq!(distribution("NAME=\"Debian GNU/Linux\"\nID=debian\n"), Distribution::Debian);
-        assert_eq!(distribution("ID=linuxmint\nID_LIKE=\"ubuntu debian\"\n"), Distribution::Ubuntu);
         assert_eq!(
-            distribution("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\n"),
-            Distribution::Fedora
+            parse_distribution("NAME=\"Debian GNU/Linux\"\nID=debian\n"),
+            LinuxDistribution::Debian
         );
-        assert_eq!(distribution(""), Distribution::Other);
+        assert_eq!(
+            parse_distribution("ID=linuxmint\nID_LIKE=\"ubuntu debian\"\n"),
+            LinuxDistribution::Ubuntu
+        );
+        assert_eq!(
+            parse_distribution("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\n"),
+            LinuxDistribution::Fedora
+        );
+        assert_eq!(parse_distribution(""), LinuxDistribution::Other);
     }
 
     #[test]
-    fn finds_what_covers_proc() {
+    fn finds_mounts_that_mask_proc() {
         let mountinfo = "22 1 8:1 / / rw - ext4 /dev/vda rw\n23 22 0:5 / /proc rw - proc proc rw\n24 23 0:6 /null /proc/kcore rw - devtmpfs d rw";
-        let points = mount_points(mountinfo);
+        let points = parse_mount_points(mountinfo);
         assert_eq!(points, ["/", "/proc", "/proc/kcore"]);
-        assert_eq!(points.iter().filter(|point| is_covering_proc(point)).count(), 1);
+        assert_eq!(points.iter().filter(|point| masks_proc(point)).count(), 1);
     }
 }

@@ -18,25 +18,25 @@
 //! | `report.rs` | the result, as stored with every run (`doctor.json`) |
 //! | `render.rs` | the result as text |
 
+mod feature;
 mod host;
-mod mechanism;
-mod mend;
 mod packages;
 mod probe;
+mod remedy;
 mod render;
 mod report;
 mod supervise;
 
-pub use host::{Distribution, Host};
-pub use mechanism::{Feature, Need};
-pub use probe::{Failure, ProbeOutcome, Stage, run_probe};
+pub use feature::{Feature, FeatureNeed};
+pub use host::{HostSettings, LinuxDistribution};
+pub use probe::{ProbeFailure, ProbeFailureKind, ProbeOutcome, run_probe};
 pub use render::render;
-pub use report::{Finding, Mend, Report};
+pub use report::{DoctorReport, FeatureFinding, Remedy};
 pub use supervise::Options;
 
 use std::time::Instant;
 
-use squall_nemeses::links::Abilities;
+use squall_nemeses::link_control::ShapingCapabilities;
 
 use crate::codec;
 
@@ -47,26 +47,26 @@ use crate::codec;
 /// Starts no thread, so it may be called before the sandbox is entered. Inside the sandbox, it
 /// would describe the sandbox instead. Leaves nothing behind: each probe's namespaces end with its
 /// process, and its cgroup is removed even if it had to be killed.
-pub fn examine(options: &Options) -> Report {
+pub fn probe_machine(options: &Options) -> DoctorReport {
     let started = Instant::now();
-    let host = Host::read();
-    let answers = supervise::run_all(options);
+    let host = HostSettings::read();
+    let outcomes = supervise::run_all_probes(options);
     let findings = Feature::ALL
         .iter()
-        .zip(answers)
-        .map(|(mechanism, answer)| report::finding(*mechanism, answer, &host))
+        .zip(outcomes)
+        .map(|(mechanism, outcome)| report::build_finding(*mechanism, outcome, &host))
         .collect();
-    report::conclude(host, findings, started.elapsed())
+    report::build_report(host, findings, started.elapsed())
 }
 
 /// Returns the command that would enable `mechanism` on this machine, or `None` if it already works
 /// or no remedy is known.
-pub fn command_for(mechanism: Feature, options: &Options) -> Option<String> {
-    match supervise::run_one(mechanism.name(), options) {
+pub fn remedy_command(mechanism: Feature, options: &Options) -> Option<String> {
+    match supervise::run_named_probe(mechanism.name(), options) {
         ProbeOutcome::Works { .. } => None,
         ProbeOutcome::Fails(failure) => {
-            let mends = mend::explain(mechanism, &failure, &Host::read()).mends;
-            mends.into_iter().next().map(|mend| mend.command)
+            let remedies = remedy::diagnose(mechanism, &failure, &HostSettings::read()).remedies;
+            remedies.into_iter().next().map(|remedy| remedy.command)
         }
     }
 }
@@ -75,11 +75,19 @@ pub fn command_for(mechanism: Feature, options: &Options) -> Option<String> {
 ///
 /// # Errors
 /// Returns the reason if links cannot even be cut.
-pub fn link_abilities(options: &Options) -> Result<Abilities, String> {
-    match supervise::run_one(probe::LINKS, options) {
+pub fn link_abilities(options: &Options) -> Result<ShapingCapabilities, String> {
+    match supervise::run_named_probe(probe::LINKS_PROBE, options) {
         ProbeOutcome::Works { detail } => codec::from_json(&detail).map_err(|error| {
             format!("cannot probe which link faults this machine supports: {error}")
         }),
         ProbeOutcome::Fails(failure) => Err(failure.to_string()),
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    DoctorReport as Report, FeatureFinding as Finding, FeatureNeed as Need, HostSettings as Host,
+    LinuxDistribution as Distribution, ProbeFailure as Failure, ProbeFailureKind as Stage,
+    Remedy as Mend, probe_machine as examine, remedy_command as command_for,
+};

@@ -1,23 +1,20 @@
 //! Builds the remedies that install a package, load a kernel module or create a device file.
 //! Performs no I/O.
 
-use super::host::{Distribution, Host};
-use super::mechanism::Feature;
-use super::mend::{device, mend, sudo};
-use super::report::Mend;
+use super::feature::Feature;
+use super::host::{HostSettings, LinuxDistribution};
+use super::remedy::{device_access_remedies, new_remedy, with_sudo};
+use super::report::Remedy;
 
 /// Suggests how to install the missing program or device file that `feature` needs.
-pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
-    let (why, packages, elsewhere) = match mechanism {
+pub(super) fn suggest_install(feature: Feature, host: &HostSettings) -> Vec<Remedy> {
+    let (why, packages, fallback_advice) = match feature {
         Feature::IptablesLegacy | Feature::IptablesNft | Feature::Nfqueue => {
-            let fedora = if mechanism == Feature::IptablesLegacy {
-                "iptables-legacy"
-            } else {
-                "iptables-nft"
-            };
+            let fedora =
+                if feature == Feature::IptablesLegacy { "iptables-legacy" } else { "iptables-nft" };
             let alpine =
-                if mechanism == Feature::IptablesLegacy { "iptables-legacy" } else { "iptables" };
-            let packages = Packages {
+                if feature == Feature::IptablesLegacy { "iptables-legacy" } else { "iptables" };
+            let packages = PackageNames {
                 debian: "iptables",
                 ubuntu: "iptables",
                 fedora,
@@ -27,7 +24,7 @@ pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
             ("iptables is not installed", packages, "install the iptables package")
         }
         Feature::Etcd => {
-            let packages = Packages {
+            let packages = PackageNames {
                 debian: "etcd-server",
                 ubuntu: "etcd-server",
                 fedora: "etcd",
@@ -41,7 +38,7 @@ pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
             )
         }
         Feature::UserModeLinux => {
-            let packages = Packages {
+            let packages = PackageNames {
                 debian: "user-mode-linux",
                 ubuntu: "user-mode-linux",
                 fedora: "",
@@ -55,7 +52,7 @@ pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
             )
         }
         Feature::OtherUsers => {
-            let packages = Packages {
+            let packages = PackageNames {
                 debian: "uidmap",
                 ubuntu: "uidmap",
                 fedora: "shadow-utils",
@@ -65,7 +62,7 @@ pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
             ("newuidmap is not installed", packages, "install newuidmap and newgidmap")
         }
         Feature::Tun => {
-            return device_node(
+            return suggest_device_node(
                 "/dev/net/tun",
                 "tun",
                 "mkdir -p /dev/net && mknod -m 0666 /dev/net/tun c 10 200",
@@ -73,83 +70,112 @@ pub(super) fn absent(mechanism: Feature, host: &Host) -> Vec<Mend> {
             );
         }
         Feature::Fuse => {
-            return device_node("/dev/fuse", "fuse", "mknod -m 0666 /dev/fuse c 10 229", host);
+            return suggest_device_node(
+                "/dev/fuse",
+                "fuse",
+                "mknod -m 0666 /dev/fuse c 10 229",
+                host,
+            );
         }
         _ => return Vec::new(),
     };
-    vec![mend(why, install(&packages, host).unwrap_or_else(|| elsewhere.to_owned()))]
+    vec![new_remedy(
+        why,
+        install_command(&packages, host).unwrap_or_else(|| fallback_advice.to_owned()),
+    )]
 }
 
-fn device_node(path: &str, module: &str, make: &str, host: &Host) -> Vec<Mend> {
+fn suggest_device_node(
+    path: &str,
+    module: &str,
+    mknod_command: &str,
+    host: &HostSettings,
+) -> Vec<Remedy> {
     if host.container.is_some() {
-        return device(path, host);
+        return device_access_remedies(path, host);
     }
-    let command =
-        if host.has_modules { format!("modprobe {module}") } else { format!("sh -c '{make}'") };
-    vec![mend(format!("{path} does not exist"), sudo(&command, host))]
+    let command = if host.has_modules {
+        format!("modprobe {module}")
+    } else {
+        format!("sh -c '{mknod_command}'")
+    };
+    vec![new_remedy(format!("{path} does not exist"), with_sudo(&command, host))]
 }
 
-fn install(packages: &Packages, host: &Host) -> Option<String> {
+fn install_command(packages: &PackageNames, host: &HostSettings) -> Option<String> {
     let (tool, package) = match host.distribution {
-        Distribution::Debian => ("apt-get install", packages.debian),
-        Distribution::Ubuntu => ("apt-get install", packages.ubuntu),
-        Distribution::Fedora => ("dnf install", packages.fedora),
-        Distribution::Alpine => ("apk add", packages.alpine),
-        Distribution::Arch => ("pacman -S", packages.arch),
-        Distribution::Other => return None,
+        LinuxDistribution::Debian => ("apt-get install", packages.debian),
+        LinuxDistribution::Ubuntu => ("apt-get install", packages.ubuntu),
+        LinuxDistribution::Fedora => ("dnf install", packages.fedora),
+        LinuxDistribution::Alpine => ("apk add", packages.alpine),
+        LinuxDistribution::Arch => ("pacman -S", packages.arch),
+        LinuxDistribution::Other => return None,
     };
-    (!package.is_empty()).then(|| sudo(&format!("{tool} {package}"), host))
+    (!package.is_empty()).then(|| with_sudo(&format!("{tool} {package}"), host))
 }
 
 /// Suggests a kernel upgrade for a feature that was added in Linux version `since`.
-pub(super) fn newer_kernel(what: &str, since: &str, host: &Host) -> Vec<Mend> {
-    vec![mend(
-        format!("{what} need Linux {since} or later; this is Linux {}", host.kernel),
+pub(super) fn suggest_newer_kernel(feature: &str, since: &str, host: &HostSettings) -> Vec<Remedy> {
+    vec![new_remedy(
+        format!("{feature} need Linux {since} or later; this is Linux {}", host.kernel),
         format!("boot Linux {since} or later"),
     )]
 }
 
 /// Suggests loading kernel modules that every distribution ships with its base kernel.
-pub(super) fn modules(option: &str, names: &[&str], host: &Host) -> Vec<Mend> {
+pub(super) fn suggest_modprobe(
+    config_option: &str,
+    names: &[&str],
+    host: &HostSettings,
+) -> Vec<Remedy> {
     if host.has_modules || host.container.is_some() {
-        let place = if host.container.is_some() { " (on the container's host)" } else { "" };
-        return vec![mend(
-            format!("a required kernel module might need to be loaded{place}"),
-            sudo(&format!("modprobe -a {}", names.join(" ")), host),
+        let location = if host.container.is_some() { " (on the container's host)" } else { "" };
+        return vec![new_remedy(
+            format!("a required kernel module might need to be loaded{location}"),
+            with_sudo(&format!("modprobe -a {}", names.join(" ")), host),
         )];
     }
-    vec![mend(
-        format!("this kernel was built without {option} and does not support loadable modules"),
-        format!("boot a kernel with {option}"),
+    vec![new_remedy(
+        format!(
+            "this kernel was built without {config_option} and does not support loadable modules"
+        ),
+        format!("boot a kernel with {config_option}"),
     )]
 }
 
 /// Suggests loading a kernel module that may be in a separate package (actions/runner-images #7587,
 /// chaos-mesh #1389).
-pub(super) fn extra_module(option: &str, name: &str, host: &Host) -> Vec<Mend> {
+pub(super) fn suggest_extra_module(
+    config_option: &str,
+    name: &str,
+    host: &HostSettings,
+) -> Vec<Remedy> {
     if !host.has_modules && host.container.is_none() {
-        return modules(option, &[name], host);
+        return suggest_modprobe(config_option, &[name], host);
     }
-    let place = if host.container.is_some() { " (on the container's host)" } else { "" };
+    let location = if host.container.is_some() { " (on the container's host)" } else { "" };
     let package = match host.distribution {
-        Distribution::Ubuntu => Some("apt-get install linux-modules-extra-$(uname -r)"),
-        Distribution::Fedora => Some("dnf install kernel-modules-extra-$(uname -r)"),
+        LinuxDistribution::Ubuntu => Some("apt-get install linux-modules-extra-$(uname -r)"),
+        LinuxDistribution::Fedora => Some("dnf install kernel-modules-extra-$(uname -r)"),
         _ => None,
     };
-    let load = sudo(&format!("modprobe {name}"), host);
+    let load = with_sudo(&format!("modprobe {name}"), host);
     match package {
-        Some(package) => vec![mend(
-            format!("the kernel module {name} must be installed from a separate package{place}"),
-            format!("{} && {load}", sudo(package, host)),
+        Some(package) => vec![new_remedy(
+            format!("the kernel module {name} must be installed from a separate package{location}"),
+            format!("{} && {load}", with_sudo(package, host)),
         )],
         None => {
-            vec![mend(format!("the kernel module {name} might need to be loaded{place}"), load)]
+            vec![new_remedy(
+                format!("the kernel module {name} might need to be loaded{location}"),
+                load,
+            )]
         }
     }
 }
 
 /// Name of a program's package in each distribution family; empty if it is not packaged.
-struct Packages {
+struct PackageNames {
     debian: &'static str,
     ubuntu: &'static str,
     fedora: &'static str,

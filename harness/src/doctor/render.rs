@@ -3,29 +3,29 @@
 
 use std::fmt::Write;
 
-use super::report::{Finding, Mend, Report};
+use super::report::{DoctorReport, FeatureFinding, Remedy};
 
 /// Returns the report as text, with a newline after every line.
-pub fn render(report: &Report) -> String {
+pub fn render(report: &DoctorReport) -> String {
     let mut text = String::new();
-    write(&mut text, report).expect("writing to a string cannot fail");
+    write_report(&mut text, report).expect("writing to a string cannot fail");
     text
 }
 
-fn write(text: &mut String, report: &Report) -> std::fmt::Result {
-    headline(text, report)?;
-    table(text, &report.findings)?;
-    mends(text, &report.findings)
+fn write_report(text: &mut String, report: &DoctorReport) -> std::fmt::Result {
+    write_headline(text, report)?;
+    write_table(text, &report.findings)?;
+    write_remedies(text, &report.findings)
 }
 
-fn headline(text: &mut String, report: &Report) -> std::fmt::Result {
+fn write_headline(text: &mut String, report: &DoctorReport) -> std::fmt::Result {
     let host = &report.host;
     let container = host
         .container
         .as_ref()
         .map(|name| format!(", in a container ({name})"))
         .unwrap_or_default();
-    let place = format!(
+    let environment = format!(
         "Linux {}, uid {}{container}; {} probes in {} ms",
         host.kernel,
         host.euid,
@@ -33,22 +33,22 @@ fn headline(text: &mut String, report: &Report) -> std::fmt::Result {
         report.took_ms
     );
     if report.can_run {
-        writeln!(text, "OK  partitions, kills and pauses work on this machine ({place})\n")
+        writeln!(text, "OK  partitions, kills and pauses work on this machine ({environment})\n")
     } else {
-        writeln!(text, "CANNOT RUN  missing: {} ({place})\n", report.missing.join(", "))
+        writeln!(text, "CANNOT RUN  missing: {} ({environment})\n", report.missing.join(", "))
     }
 }
 
-fn table(text: &mut String, findings: &[Finding]) -> std::fmt::Result {
-    let name_width = width(findings, |finding| &finding.mechanism);
-    let need_width = width(findings, |finding| finding.need.word());
-    let purpose_width = width(findings, |finding| &finding.purpose);
+fn write_table(text: &mut String, findings: &[FeatureFinding]) -> std::fmt::Result {
+    let name_width = column_width(findings, |finding| &finding.mechanism);
+    let need_width = column_width(findings, |finding| finding.need.label());
+    let purpose_width = column_width(findings, |finding| &finding.purpose);
     for finding in findings {
         let works = if finding.works { "yes" } else { "no" };
         let line = format!(
             "{works:<3}  {:<name_width$}  {:<need_width$}  {:<purpose_width$}  {}",
             finding.mechanism,
-            finding.need.word(),
+            finding.need.label(),
             finding.purpose,
             finding.detail
         );
@@ -57,26 +57,29 @@ fn table(text: &mut String, findings: &[Finding]) -> std::fmt::Result {
     Ok(())
 }
 
-fn width<'a>(findings: &'a [Finding], column: impl Fn(&'a Finding) -> &'a str) -> usize {
+fn column_width<'a>(
+    findings: &'a [FeatureFinding],
+    column: impl Fn(&'a FeatureFinding) -> &'a str,
+) -> usize {
     findings.iter().map(|finding| column(finding).chars().count()).max().unwrap_or(0)
 }
 
 /// Writes each distinct remedy once, with all the features that it fixes.
-fn mends(text: &mut String, findings: &[Finding]) -> std::fmt::Result {
-    let mut distinct: Vec<(&Mend, Vec<&str>)> = Vec::new();
+fn write_remedies(text: &mut String, findings: &[FeatureFinding]) -> std::fmt::Result {
+    let mut distinct: Vec<(&Remedy, Vec<&str>)> = Vec::new();
     for finding in findings {
-        for mend in &finding.mends {
-            match distinct.iter_mut().find(|(known, _)| *known == mend) {
+        for remedy in &finding.mends {
+            match distinct.iter_mut().find(|(known, _)| *known == remedy) {
                 Some((_, names)) => names.push(&finding.mechanism),
-                None => distinct.push((mend, vec![&finding.mechanism])),
+                None => distinct.push((remedy, vec![&finding.mechanism])),
             }
         }
     }
     if !distinct.is_empty() {
         writeln!(text, "\nto fix:")?;
     }
-    for (mend, names) in distinct {
-        writeln!(text, "  {}: {}\n      {}", names.join(", "), mend.why, mend.command)?;
+    for (remedy, names) in distinct {
+        writeln!(text, "  {}: {}\n      {}", names.join(", "), remedy.why, remedy.command)?;
     }
     Ok(())
 }
@@ -84,19 +87,24 @@ fn mends(text: &mut String, findings: &[Finding]) -> std::fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::{Host, Need};
+    use crate::doctor::{FeatureNeed, HostSettings};
 
-    fn finding(mechanism: &str, need: Need, detail: &str, mends: &[(&str, &str)]) -> Finding {
-        Finding {
-            mechanism: mechanism.to_owned(),
-            works: mends.is_empty(),
+    fn finding(
+        feature: &str,
+        need: FeatureNeed,
+        detail: &str,
+        remedies: &[(&str, &str)],
+    ) -> FeatureFinding {
+        FeatureFinding {
+            mechanism: feature.to_owned(),
+            works: remedies.is_empty(),
             need,
             purpose: "what for".to_owned(),
             detail: detail.to_owned(),
             blocked_by: None,
-            mends: mends
+            mends: remedies
                 .iter()
-                .map(|(why, command)| Mend {
+                .map(|(why, command)| Remedy {
                     why: (*why).to_owned(),
                     command: (*command).to_owned(),
                 })
@@ -106,24 +114,28 @@ mod tests {
     }
 
     #[test]
-    fn says_the_answer_first_then_the_lines_then_each_mend_once() {
+    fn prints_the_result_then_the_features_then_each_remedy_once() {
         let install = [("iptables is not installed", "apt-get install iptables")];
-        let report = Report {
+        let report = DoctorReport {
             squall_doctor: 1,
             can_run: false,
             missing: vec!["pidfd".to_owned(), "veth".to_owned()],
-            host: Host { kernel: "6.1.0".to_owned(), euid: 1000, ..Host::default() },
+            host: HostSettings {
+                kernel: "6.1.0".to_owned(),
+                euid: 1000,
+                ..HostSettings::default()
+            },
             findings: vec![
-                finding("user-namespace", Need::OneForIsolation, "own id mapped", &[]),
+                finding("user-namespace", FeatureNeed::OneForIsolation, "own id mapped", &[]),
                 finding(
                     "iptables-legacy",
-                    Need::OneForPartitions,
+                    FeatureNeed::OneForPartitions,
                     "iptables-legacy-restore is missing",
                     &install,
                 ),
                 finding(
                     "iptables-nft",
-                    Need::OneForPartitions,
+                    FeatureNeed::OneForPartitions,
                     "iptables-nft-restore is missing",
                     &install,
                 ),

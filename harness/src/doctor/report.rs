@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::host::Host;
-use super::mechanism::{Feature, Need};
-use super::mend::{self, Explanation};
+use super::feature::{Feature, FeatureNeed};
+use super::host::HostSettings;
 use super::probe::ProbeOutcome;
-use super::supervise::Answer;
+use super::remedy::{self, FailureDiagnosis};
+use super::supervise::TimedOutcome;
 
 /// The host's capabilities, as printed by `squall doctor --json` and stored with every run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct DoctorReport {
     /// Version of the report format.
     pub squall_doctor: u32,
     /// True if this host supports a run with partitions, kills and pauses.
@@ -24,22 +24,22 @@ pub struct Report {
     /// Names of the missing features, with alternatives joined by ` or `. Empty if `can_run`.
     pub missing: Vec<String>,
     /// Host settings that can explain probe failures.
-    pub host: Host,
+    pub host: HostSettings,
     /// One finding per feature, in the order of `Feature::ALL`.
-    pub findings: Vec<Finding>,
+    pub findings: Vec<FeatureFinding>,
     /// Time taken by all probes, in ms.
     pub took_ms: u64,
 }
 
 /// The probe result for one feature, shown as one line of the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
+pub struct FeatureFinding {
     /// Name of the feature.
     pub mechanism: String,
     /// True if the probe succeeded.
     pub works: bool,
     /// Whether a basic run requires the feature.
-    pub need: Need,
+    pub need: FeatureNeed,
     /// Short description of what the feature is used for.
     pub purpose: String,
     /// The variant, controllers or version found, or else the reason for the failure.
@@ -47,29 +47,29 @@ pub struct Finding {
     /// The failed feature that prevented testing this one.
     pub blocked_by: Option<String>,
     /// Suggested fixes; empty if the feature works or no fix is known.
-    pub mends: Vec<Mend>,
+    pub mends: Vec<Remedy>,
     /// Duration of the probe, in ms.
     pub took_ms: u64,
 }
 
 /// A suggested fix for a feature that does not work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mend {
+pub struct Remedy {
     /// One-line explanation of why the command helps.
     pub why: String,
     /// Shell command, ready to paste.
     pub command: String,
 }
 
-impl Report {
+impl DoctorReport {
     /// Returns true if `feature` was probed and works.
-    pub fn works(&self, mechanism: Feature) -> bool {
-        self.finding(mechanism).is_some_and(|finding| finding.works)
+    pub fn works(&self, feature: Feature) -> bool {
+        self.finding(feature).is_some_and(|finding| finding.works)
     }
 
     /// Returns the finding for `feature`, or `None` if the report predates that feature.
-    pub fn finding(&self, mechanism: Feature) -> Option<&Finding> {
-        self.findings.iter().find(|finding| finding.mechanism == mechanism.name())
+    pub fn finding(&self, feature: Feature) -> Option<&FeatureFinding> {
+        self.findings.iter().find(|finding| finding.mechanism == feature.name())
     }
 
     /// Returns the exit code of `squall doctor`: 0, or 255 if a basic run is impossible
@@ -79,46 +79,58 @@ impl Report {
     }
 }
 
-pub(super) fn finding(mechanism: Feature, answer: Answer, host: &Host) -> Finding {
-    let (works, explanation) = match answer.outcome {
+pub(super) fn build_finding(
+    feature: Feature,
+    probe_run: TimedOutcome,
+    host: &HostSettings,
+) -> FeatureFinding {
+    let (works, diagnosis) = match probe_run.outcome {
         ProbeOutcome::Works { detail } => {
-            (true, Explanation { reason: detail, blocked_by: None, mends: Vec::new() })
+            (true, FailureDiagnosis { reason: detail, blocked_by: None, remedies: Vec::new() })
         }
-        ProbeOutcome::Fails(failure) => (false, mend::explain(mechanism, &failure, host)),
+        ProbeOutcome::Fails(failure) => (false, remedy::diagnose(feature, &failure, host)),
     };
-    Finding {
-        mechanism: mechanism.name().to_owned(),
+    FeatureFinding {
+        mechanism: feature.name().to_owned(),
         works,
-        need: mechanism.need(),
-        purpose: mechanism.purpose().to_owned(),
-        detail: explanation.reason,
-        blocked_by: explanation.blocked_by.map(|blocker| blocker.name().to_owned()),
-        mends: explanation.mends,
-        took_ms: whole_ms(answer.took),
+        need: feature.need(),
+        purpose: feature.purpose().to_owned(),
+        detail: diagnosis.reason,
+        blocked_by: diagnosis.blocked_by.map(|blocker| blocker.name().to_owned()),
+        mends: diagnosis.remedies,
+        took_ms: saturating_millis(probe_run.took),
     }
 }
 
-pub(super) fn conclude(host: Host, findings: Vec<Finding>, took: Duration) -> Report {
-    let all = missing(&findings, |_| false);
+pub(super) fn build_report(
+    host: HostSettings,
+    findings: Vec<FeatureFinding>,
+    took: Duration,
+) -> DoctorReport {
+    let all_missing = missing_features(&findings, |_| false);
     // Omit features that went untested because of another failure; report only that root cause.
     let fails =
         |name: &str| findings.iter().any(|finding| finding.mechanism == name && !finding.works);
-    let causes = missing(&findings, |finding| finding.blocked_by.as_deref().is_some_and(fails));
-    Report {
+    let root_causes =
+        missing_features(&findings, |finding| finding.blocked_by.as_deref().is_some_and(fails));
+    DoctorReport {
         squall_doctor: 1,
-        can_run: all.is_empty(),
-        missing: if causes.is_empty() { all } else { causes },
+        can_run: all_missing.is_empty(),
+        missing: if root_causes.is_empty() { all_missing } else { root_causes },
         host,
         findings,
-        took_ms: whole_ms(took),
+        took_ms: saturating_millis(took),
     }
 }
 
 /// Returns the failed required features, and the groups of alternatives in which none works.
 /// Findings for which `excused` is true count as working.
-fn missing(findings: &[Finding], excused: impl Fn(&Finding) -> bool) -> Vec<String> {
+fn missing_features(
+    findings: &[FeatureFinding],
+    excused: impl Fn(&FeatureFinding) -> bool,
+) -> Vec<String> {
     let mut missing = Vec::new();
-    for group in [Need::OneForIsolation, Need::OneForPartitions] {
+    for group in [FeatureNeed::OneForIsolation, FeatureNeed::OneForPartitions] {
         let members: Vec<_> = findings.iter().filter(|finding| finding.need == group).collect();
         if !members.iter().any(|finding| finding.works || excused(finding)) {
             missing.push(
@@ -130,14 +142,14 @@ fn missing(findings: &[Finding], excused: impl Fn(&Finding) -> bool) -> Vec<Stri
             );
         }
     }
-    let required = findings
-        .iter()
-        .filter(|finding| finding.need == Need::Required && !finding.works && !excused(finding));
+    let required = findings.iter().filter(|finding| {
+        finding.need == FeatureNeed::Required && !finding.works && !excused(finding)
+    });
     missing.extend(required.map(|finding| finding.mechanism.clone()));
     missing
 }
 
-fn whole_ms(duration: Duration) -> u64 {
+fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -145,13 +157,13 @@ fn whole_ms(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    fn report_with_broken(broken: &[(Feature, Option<Feature>)]) -> Report {
-        let findings = Feature::ALL.iter().map(|mechanism| {
-            let failure = broken.iter().find(|(name, _)| name == mechanism);
-            Finding {
-                mechanism: mechanism.name().to_owned(),
+    fn report_with_broken(broken: &[(Feature, Option<Feature>)]) -> DoctorReport {
+        let findings = Feature::ALL.iter().map(|feature| {
+            let failure = broken.iter().find(|(name, _)| name == feature);
+            FeatureFinding {
+                mechanism: feature.name().to_owned(),
                 works: failure.is_none(),
-                need: mechanism.need(),
+                need: feature.need(),
                 purpose: String::new(),
                 detail: String::new(),
                 blocked_by: failure
@@ -161,11 +173,11 @@ mod tests {
                 took_ms: 0,
             }
         });
-        conclude(Host::default(), findings.collect(), Duration::ZERO)
+        build_report(HostSettings::default(), findings.collect(), Duration::ZERO)
     }
 
-    fn check(broken: &[Feature], expected: &[&str]) {
-        let broken: Vec<_> = broken.iter().map(|mechanism| (*mechanism, None)).collect();
+    fn assert_missing(broken: &[Feature], expected: &[&str]) {
+        let broken: Vec<_> = broken.iter().map(|feature| (*feature, None)).collect();
         let report = report_with_broken(&broken);
         assert_eq!(report.missing, expected);
         assert_eq!(report.can_run, expected.is_empty());
@@ -173,32 +185,32 @@ mod tests {
     }
 
     #[test]
-    fn an_optional_mechanism_never_stops_the_main_job() {
+    fn an_optional_feature_never_prevents_a_run() {
         let optional: Vec<_> = Feature::ALL
             .iter()
             .copied()
-            .filter(|mechanism| mechanism.need() == Need::Optional)
+            .filter(|feature| feature.need() == FeatureNeed::Optional)
             .collect();
-        check(&optional, &[]);
+        assert_missing(&optional, &[]);
     }
 
     #[test]
     fn one_partition_back_end_and_one_isolation_are_enough() {
         use Feature::*;
-        check(&[UserNamespace, IptablesLegacy, IptablesNft, Nftables], &[]);
-        check(
+        assert_missing(&[UserNamespace, IptablesLegacy, IptablesNft, Nftables], &[]);
+        assert_missing(
             &[IptablesLegacy, IptablesNft, Nftables, PolicyRules],
             &["iptables-legacy or iptables-nft or nftables or policy-rules"],
         );
     }
 
     #[test]
-    fn a_missing_required_mechanism_is_named() {
-        check(&[Feature::Pidfd, Feature::Netem], &["pidfd"]);
+    fn a_missing_required_feature_is_named() {
+        assert_missing(&[Feature::Pidfd, Feature::Netem], &["pidfd"]);
     }
 
     #[test]
-    fn what_was_not_tried_is_left_to_its_cause() {
+    fn an_untested_feature_is_reported_by_its_root_cause() {
         let report = report_with_broken(&[
             (Feature::PidNamespace, None),
             (Feature::Forwarding, Some(Feature::PidNamespace)),
@@ -207,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_tried_still_stops_the_main_job_if_its_cause_is_gone() {
+    fn an_untested_feature_prevents_a_run_even_if_its_blocker_works() {
         let report = report_with_broken(&[(Feature::Veth, Some(Feature::UserNamespace))]);
         assert_eq!((report.can_run, report.missing), (false, vec!["veth".to_owned()]));
     }
@@ -222,6 +234,6 @@ mod tests {
             ),
             "{text}"
         );
-        assert_eq!(serde_json::from_str::<Report>(&text).unwrap(), report);
+        assert_eq!(serde_json::from_str::<DoctorReport>(&text).unwrap(), report);
     }
 }

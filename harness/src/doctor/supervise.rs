@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::mechanism::Feature;
-use super::probe::{Failure, ProbeOutcome, Stage, sweep};
+use super::feature::Feature;
+use super::probe::{ProbeFailure, ProbeFailureKind, ProbeOutcome, remove_probe_cgroups};
 use crate::codec;
 
 /// Options for running the probe processes.
@@ -46,67 +46,69 @@ impl Default for Options {
 }
 
 /// Outcome and duration of one probe process.
-pub(super) struct Answer {
+pub(super) struct TimedOutcome {
     pub(super) outcome: ProbeOutcome,
     pub(super) took: Duration,
 }
 
 /// Limit on the captured stdout and stderr, each. A normal result has a few hundred bytes.
-const KEPT_BYTES_MAX: usize = 64 * 1024;
+const CAPTURE_BYTES_MAX: usize = 64 * 1024;
 
 /// Time to wait for a killed child. One that takes longer is stuck in the kernel and is abandoned.
-const REAPED_WITHIN: Duration = Duration::from_millis(200);
+const REAP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs the probe of every feature and returns the results in the order of `Feature::ALL`.
-pub(super) fn run_all(options: &Options) -> Vec<Answer> {
+pub(super) fn run_all_probes(options: &Options) -> Vec<TimedOutcome> {
     let mut waiting: VecDeque<(usize, Feature)> =
         Feature::ALL.iter().copied().enumerate().collect();
-    let mut running: Vec<Running> = Vec::new();
-    let mut answers: Vec<Option<Answer>> = Feature::ALL.iter().map(|_| None).collect();
+    let mut running: Vec<RunningProbe> = Vec::new();
+    let mut results: Vec<Option<TimedOutcome>> = Feature::ALL.iter().map(|_| None).collect();
     while !waiting.is_empty() || !running.is_empty() {
         while running.len() < options.n_parallel.max(1) {
-            let Some((index, mechanism)) = waiting.pop_front() else { break };
-            match Running::start(index, mechanism.name(), options) {
+            let Some((index, feature)) = waiting.pop_front() else { break };
+            match RunningProbe::start(index, feature.name(), options) {
                 Ok(child) => running.push(child),
-                Err(answer) => answers[index] = Some(answer),
+                Err(result) => results[index] = Some(result),
             }
         }
-        wait_for_news(&mut running);
+        poll_children(&mut running);
         let now = Instant::now();
         for index in (0..running.len()).rev() {
             if running[index].is_done() || running[index].deadline <= now {
                 let child = running.swap_remove(index);
-                let place = child.index;
-                answers[place] = Some(child.finish());
+                let feature_index = child.index;
+                results[feature_index] = Some(child.finish());
             }
         }
     }
-    answers
+    results
         .into_iter()
-        .map(|answer| answer.expect("every probe was started, and every started one finished"))
+        .map(|result| result.expect("every probe was started, and every started one finished"))
         .collect()
 }
 
 /// Runs the probe called `name` in a child process.
-pub(super) fn run_one(name: &'static str, options: &Options) -> ProbeOutcome {
-    let mut child = match Running::start(0, name, options) {
+pub(super) fn run_named_probe(name: &'static str, options: &Options) -> ProbeOutcome {
+    let mut child = match RunningProbe::start(0, name, options) {
         Ok(child) => child,
-        Err(answer) => return answer.outcome,
+        Err(result) => return result.outcome,
     };
     while !child.is_done() && child.deadline > Instant::now() {
-        wait_for_news(std::slice::from_mut(&mut child));
+        poll_children(std::slice::from_mut(&mut child));
     }
     child.finish().outcome
 }
 
 /// Waits for output from any child and reads it, or returns at the earliest deadline.
-fn wait_for_news(running: &mut [Running]) {
+fn poll_children(running: &mut [RunningProbe]) {
     let Some(nearest) = running.iter().map(|child| child.deadline).min() else {
         return;
     };
-    let left = nearest.saturating_duration_since(Instant::now());
-    let limit =
-        Timespec { tv_sec: left.as_secs().cast_signed(), tv_nsec: left.subsec_nanos().into() };
+    let remaining = nearest.saturating_duration_since(Instant::now());
+    let limit = Timespec {
+        tv_sec: remaining.as_secs().cast_signed(),
+        tv_nsec: remaining.subsec_nanos().into(),
+    };
     let mut polled: Vec<PollFd<'_>> = running
         .iter()
         .flat_map(|child| &child.streams)
@@ -125,24 +127,28 @@ fn wait_for_news(running: &mut [Running]) {
         .filter(|stream| stream.pipe.is_some());
     for (stream, ready) in open.zip(ready) {
         if ready {
-            stream.read();
+            stream.read_chunk();
         }
     }
 }
 
 /// A running probe process.
-struct Running {
+struct RunningProbe {
     index: usize,
     name: &'static str,
     child: Child,
     /// Captured stdout and stderr.
-    streams: [Stream; 2],
+    streams: [CapturedPipe; 2],
     started: Instant,
     deadline: Instant,
 }
 
-impl Running {
-    fn start(index: usize, name: &'static str, options: &Options) -> Result<Running, Answer> {
+impl RunningProbe {
+    fn start(
+        index: usize,
+        name: &'static str,
+        options: &Options,
+    ) -> Result<RunningProbe, TimedOutcome> {
         let started = Instant::now();
         let spawned = Command::new(&options.exe)
             .args(&options.args)
@@ -153,16 +159,16 @@ impl Running {
             // Use a new process group, so that a timeout also kills the probe's descendants.
             .process_group(0)
             .spawn();
-        let mut child = spawned.map_err(|error| Answer {
-            outcome: no_answer(Failure::io(
+        let mut child = spawned.map_err(|error| TimedOutcome {
+            outcome: no_result_outcome(ProbeFailure::from_io(
                 format!("cannot start {}", options.exe.display()),
                 &error,
             )),
             took: started.elapsed(),
         })?;
-        let stdout = Stream::new(child.stdout.take().map(OwnedFd::from));
-        let stderr = Stream::new(child.stderr.take().map(OwnedFd::from));
-        Ok(Running {
+        let stdout = CapturedPipe::new(child.stdout.take().map(OwnedFd::from));
+        let stderr = CapturedPipe::new(child.stderr.take().map(OwnedFd::from));
+        Ok(RunningProbe {
             index,
             name,
             child,
@@ -177,32 +183,32 @@ impl Running {
         self.streams.iter().all(|stream| stream.pipe.is_none())
     }
 
-    fn finish(mut self) -> Answer {
+    fn finish(mut self) -> TimedOutcome {
         let in_time = self.is_done();
         let took = self.started.elapsed();
-        let ended = self.end();
+        let exit_status = self.kill_and_reap();
         let [stdout, stderr] = &self.streams;
-        let said = in_time.then(|| codec::from_bytes(&stdout.bytes).ok()).flatten();
-        if said.is_none()
+        let reported = in_time.then(|| codec::from_bytes(&stdout.bytes).ok()).flatten();
+        if reported.is_none()
             && [Feature::CgroupV1, Feature::CgroupV2]
                 .iter()
                 .any(|cgroup| cgroup.name() == self.name)
         {
-            sweep(self.child.id());
+            remove_probe_cgroups(self.child.id());
         }
-        let outcome = said.unwrap_or_else(|| {
+        let outcome = reported.unwrap_or_else(|| {
             if in_time {
-                no_answer(Failure::said(ended, last_line(&stderr.bytes)))
+                no_result_outcome(ProbeFailure::from_message(exit_status, last_line(&stderr.bytes)))
             } else {
-                timed_out(self.deadline - self.started)
+                timeout_outcome(self.deadline - self.started)
             }
         });
-        Answer { outcome, took }
+        TimedOutcome { outcome, took }
     }
 
     /// Kills the process group, reaps the child and describes its exit status. A child that is
     /// already exiting keeps its own status.
-    fn end(&mut self) -> String {
+    fn kill_and_reap(&mut self) -> String {
         if let Some(group) = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw) {
             // This fails only if the group has no processes left.
             let _ = kill_process_group(group, Signal::KILL);
@@ -211,7 +217,7 @@ impl Running {
         loop {
             match self.child.try_wait() {
                 Ok(Some(status)) => return status.to_string(),
-                Ok(None) if started.elapsed() < REAPED_WITHIN => {
+                Ok(None) if started.elapsed() < REAP_TIMEOUT => {
                     std::thread::sleep(Duration::from_millis(1))
                 }
                 Ok(None) => return "the probe process cannot be killed".to_owned(),
@@ -222,38 +228,43 @@ impl Running {
 }
 
 /// A pipe from a child process and the bytes read from it so far.
-struct Stream {
+struct CapturedPipe {
     pipe: Option<std::fs::File>,
     bytes: Vec<u8>,
 }
 
-impl Stream {
-    fn new(pipe: Option<OwnedFd>) -> Stream {
-        Stream { pipe: pipe.map(std::fs::File::from), bytes: Vec::new() }
+impl CapturedPipe {
+    fn new(pipe: Option<OwnedFd>) -> CapturedPipe {
+        CapturedPipe { pipe: pipe.map(std::fs::File::from), bytes: Vec::new() }
     }
 
     /// Reads once from a ready pipe. Output beyond the limit is discarded, so the child never
     /// blocks.
-    fn read(&mut self) {
+    fn read_chunk(&mut self) {
         let Some(pipe) = &mut self.pipe else { return };
         let mut chunk = [0; 4096];
         match pipe.read(&mut chunk) {
             Ok(0) | Err(_) => self.pipe = None,
             Ok(n) => {
-                let kept = n.min(KEPT_BYTES_MAX - self.bytes.len());
+                let kept = n.min(CAPTURE_BYTES_MAX - self.bytes.len());
                 self.bytes.extend_from_slice(&chunk[..kept]);
             }
         }
     }
 }
 
-fn timed_out(limit: Duration) -> ProbeOutcome {
+fn timeout_outcome(limit: Duration) -> ProbeOutcome {
     let step = format!("no result within {} ms", limit.as_millis());
-    ProbeOutcome::Fails(Failure { stage: Stage::TimedOut, step, errno: None, said: String::new() })
+    ProbeOutcome::Fails(ProbeFailure {
+        stage: ProbeFailureKind::TimedOut,
+        step,
+        errno: None,
+        said: String::new(),
+    })
 }
 
-fn no_answer(mut failure: Failure) -> ProbeOutcome {
-    failure.stage = Stage::NoAnswer;
+fn no_result_outcome(mut failure: ProbeFailure) -> ProbeOutcome {
+    failure.stage = ProbeFailureKind::NoAnswer;
     ProbeOutcome::Fails(failure)
 }
 
@@ -269,8 +280,8 @@ mod tests {
     use super::*;
 
     /// Runs `script` in place of every probe, all concurrently.
-    fn run_script(script: &str, limit_ms: u64) -> Vec<Answer> {
-        run_all(&Options {
+    fn run_script(script: &str, limit_ms: u64) -> Vec<TimedOutcome> {
+        run_all_probes(&Options {
             exe: PathBuf::from("/bin/sh"),
             args: vec!["-c".to_owned(), script.to_owned()],
             limit: Duration::from_millis(limit_ms),
@@ -278,8 +289,8 @@ mod tests {
         })
     }
 
-    fn failures(answers: Vec<Answer>) -> Vec<Failure> {
-        let outcomes = answers.into_iter().map(|answer| answer.outcome);
+    fn unwrap_failures(results: Vec<TimedOutcome>) -> Vec<ProbeFailure> {
+        let outcomes = results.into_iter().map(|result| result.outcome);
         outcomes
             .map(|outcome| {
                 if let ProbeOutcome::Fails(failure) = outcome {
@@ -292,27 +303,27 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back_in_the_catalogues_order() {
+    fn results_are_in_feature_order() {
         // $0 is the first argument after the script: the probe's name.
-        let answers = run_script(r#"echo "{\"works\":{\"detail\":\"$0\"}}""#, 10_000);
-        let details = answers.into_iter().map(|answer| {
-            if let ProbeOutcome::Works { detail } = answer.outcome { detail } else { String::new() }
+        let results = run_script(r#"echo "{\"works\":{\"detail\":\"$0\"}}""#, 10_000);
+        let details = results.into_iter().map(|result| {
+            if let ProbeOutcome::Works { detail } = result.outcome { detail } else { String::new() }
         });
-        assert!(details.eq(Feature::ALL.iter().map(|mechanism| mechanism.name())));
+        assert!(details.eq(Feature::ALL.iter().map(|feature| feature.name())));
     }
 
     #[test]
     fn a_hanging_probe_ends_at_its_limit_with_everything_that_it_started() {
-        let folder = tempfile::tempdir().unwrap();
-        let pids = folder.path().join("pids");
+        let dir = tempfile::tempdir().unwrap();
+        let pids = dir.path().join("pids");
         let started = Instant::now();
-        let answers =
+        let results =
             run_script(&format!("sleep 1000 & echo $! >> '{}'; wait", pids.display()), 500);
         assert!(started.elapsed() < Duration::from_secs(60), "{:?}", started.elapsed());
-        for failure in failures(answers) {
+        for failure in unwrap_failures(results) {
             assert_eq!(
                 (failure.stage, failure.step.as_str()),
-                (Stage::TimedOut, "no result within 500 ms")
+                (ProbeFailureKind::TimedOut, "no result within 500 ms")
             );
         }
         for pid in std::fs::read_to_string(pids).unwrap().lines() {
@@ -332,33 +343,35 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_that_dies_or_talks_nonsense_is_a_no_with_its_last_words() {
-        for failure in
-            failures(run_script("echo nonsense; echo first >&2; echo last >&2; exit 3", 10_000))
-        {
+    fn a_probe_without_valid_output_fails_with_its_last_stderr_line() {
+        for failure in unwrap_failures(run_script(
+            "echo nonsense; echo first >&2; echo last >&2; exit 3",
+            10_000,
+        )) {
             assert_eq!(
                 (failure.stage, failure.step.as_str(), failure.said.as_str()),
-                (Stage::NoAnswer, "exit status: 3", "last")
+                (ProbeFailureKind::NoAnswer, "exit status: 3", "last")
             );
         }
     }
 
     #[test]
     fn endless_output_is_neither_kept_nor_waited_for() {
-        for failure in
-            failures(run_script("while :; do echo yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy; done", 300))
-        {
-            assert_eq!(failure.stage, Stage::TimedOut);
+        for failure in unwrap_failures(run_script(
+            "while :; do echo yyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyyy; done",
+            300,
+        )) {
+            assert_eq!(failure.stage, ProbeFailureKind::TimedOut);
         }
     }
 
     #[test]
-    fn a_program_that_does_not_exist_is_no_answer() {
+    fn a_missing_executable_yields_no_result() {
         let options = Options { exe: PathBuf::from("/nonexistent/squall"), ..Options::default() };
-        for failure in failures(run_all(&options)) {
+        for failure in unwrap_failures(run_all_probes(&options)) {
             assert_eq!(
                 (failure.stage, failure.step.as_str()),
-                (Stage::NoAnswer, "cannot start /nonexistent/squall")
+                (ProbeFailureKind::NoAnswer, "cannot start /nonexistent/squall")
             );
         }
     }

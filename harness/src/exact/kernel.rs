@@ -12,7 +12,7 @@ use flate2::read::GzDecoder;
 use crate::exit::usage;
 
 /// Modules for networking, link faults and disk faults. Built-in or missing ones are skipped.
-const WANTED: [&str; 24] = [
+const GUEST_MODULES: [&str; 24] = [
     "tun",
     "fuse",
     "veth",
@@ -41,79 +41,82 @@ const WANTED: [&str; 24] = [
 
 /// A kernel image and its modules, for booting the VM.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Kernel {
+pub(crate) struct GuestKernel {
     pub(super) release: String,
     pub(super) image: PathBuf,
-    modules: PathBuf,
+    modules_dir: PathBuf,
 }
 
 /// Returns the directory into which [`download_command`] unpacks a kernel.
-fn own_folder() -> Option<PathBuf> {
+fn kernel_cache_dir() -> Option<PathBuf> {
     let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
-    let named = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
-    let cache = named.map(PathBuf::from).or_else(home)?;
+    let xdg_cache = std::env::var_os("XDG_CACHE_HOME").filter(|cache| !cache.is_empty());
+    let cache = xdg_cache.map(PathBuf::from).or_else(home)?;
     Some(cache.join("squall/kernel"))
 }
 
 /// Returns a shell command that downloads and unpacks a kernel without installing it.
-fn how_to_get() -> String {
-    let folder = own_folder().unwrap_or_else(|| "/var/cache/squall/kernel".into());
-    let folder = folder.display();
-    let system = fs::read_to_string("/etc/os-release").unwrap_or_default();
+fn download_command() -> String {
+    let dir = kernel_cache_dir().unwrap_or_else(|| "/var/cache/squall/kernel".into());
+    let dir = dir.display();
+    let os_release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     // The metapackage only depends on the newest kernel. Ubuntu packages the modules separately.
-    let (newest, names) = if system.contains("ubuntu") {
+    let (metapackage, awk_action) = if os_release.contains("ubuntu") {
         ("linux-image-virtual", "{print $2; sub(/image/, \"modules\", $2); print $2}")
     } else {
         ("linux-image-cloud-amd64", "{print $2}")
     };
     format!(
-        "mkdir -p {folder} && cd {folder} && apt-get download $(apt-cache depends {newest} | awk \
-         '/Depends: linux-image/ {names}') && for file in *.deb; do dpkg -x $file .; done && rm *.deb"
+        "mkdir -p {dir} && cd {dir} && apt-get download $(apt-cache depends {metapackage} | awk \
+         '/Depends: linux-image/ {awk_action}') && for file in *.deb; do dpkg -x $file .; done && rm *.deb"
     )
 }
 
-impl Kernel {
+impl GuestKernel {
     /// Returns the newest readable kernel in Squall's cache directory, or else on the host.
     ///
     /// # Errors
     /// A usage error that explains how to obtain a kernel.
-    pub(crate) fn find() -> Result<Kernel> {
-        let own = own_folder().into_iter();
-        Kernel::find_in(&own.chain([PathBuf::from("/")]).collect::<Vec<_>>())
+    pub(crate) fn find() -> Result<GuestKernel> {
+        let cache_dir = kernel_cache_dir().into_iter();
+        GuestKernel::find_in(&cache_dir.chain([PathBuf::from("/")]).collect::<Vec<_>>())
     }
 
-    fn find_in(roots: &[PathBuf]) -> Result<Kernel> {
-        let mut hidden = None;
+    fn find_in(roots: &[PathBuf]) -> Result<GuestKernel> {
+        let mut unreadable = None;
         for root in roots {
             let entries = fs::read_dir(root.join("boot")).into_iter().flatten().flatten();
-            let mut found: Vec<(Vec<u64>, Kernel)> = entries
+            let mut found: Vec<(Vec<u64>, GuestKernel)> = entries
                 .filter_map(|entry| {
                     let name = entry.file_name().into_string().ok()?;
                     let release = name.strip_prefix("vmlinuz-")?.to_owned();
                     let modules = ["lib/modules", "usr/lib/modules"]
-                        .map(|folder| root.join(folder).join(&release).join("kernel"));
-                    let modules = modules.into_iter().find(|folder| folder.is_dir())?;
+                        .map(|dir| root.join(dir).join(&release).join("kernel"));
+                    let modules = modules.into_iter().find(|dir| dir.is_dir())?;
                     let numbers = release.split(|char: char| !char.is_ascii_digit());
                     let numbers = numbers.filter_map(|number| number.parse().ok()).collect();
-                    Some((numbers, Kernel { release, image: entry.path(), modules }))
+                    Some((
+                        numbers,
+                        GuestKernel { release, image: entry.path(), modules_dir: modules },
+                    ))
                 })
                 .collect();
             found.sort_by(|(one, _), (other, _)| other.cmp(one));
             for (_, kernel) in found {
                 match File::open(&kernel.image) {
                     Ok(_) => return Ok(kernel),
-                    Err(_) => hidden = hidden.or(Some(kernel.image)),
+                    Err(_) => unreadable = unreadable.or(Some(kernel.image)),
                 }
             }
         }
-        Err(match hidden {
+        Err(match unreadable {
             Some(image) => usage(
                 format!("the kernel image {} is readable only by root", image.display()),
                 format!("make the kernel image readable: `sudo chmod a+r {}`", image.display()),
             ),
             None => usage(
                 "`--exact` needs a Linux kernel image to boot its VM, but none was found",
-                format!("download a kernel image without installing it: `{}`", how_to_get()),
+                format!("download a kernel image without installing it: `{}`", download_command()),
             ),
         })
     }
@@ -122,56 +125,58 @@ impl Kernel {
     ///
     /// # Errors
     /// If a module cannot be read.
-    pub(super) fn modules(&self) -> Result<Vec<(String, Vec<u8>)>> {
-        let mut places = BTreeMap::new();
-        list(&self.modules, &mut places)
-            .with_context(|| format!("cannot read {}", self.modules.display()))?;
-        let mut loaded = Loaded { places, order: Vec::new(), seen: BTreeSet::new() };
-        WANTED.iter().try_for_each(|name| loaded.take(name))?;
-        Ok(loaded.order)
+    pub(super) fn read_modules(&self) -> Result<Vec<(String, Vec<u8>)>> {
+        let mut paths = BTreeMap::new();
+        index_modules(&self.modules_dir, &mut paths)
+            .with_context(|| format!("cannot read {}", self.modules_dir.display()))?;
+        let mut resolver = ModuleResolver { paths, order: Vec::new(), seen: BTreeSet::new() };
+        GUEST_MODULES.iter().try_for_each(|name| resolver.add_with_dependencies(name))?;
+        Ok(resolver.order)
     }
 }
 
-struct Loaded {
-    places: BTreeMap<String, PathBuf>,
+struct ModuleResolver {
+    paths: BTreeMap<String, PathBuf>,
     order: Vec<(String, Vec<u8>)>,
     seen: BTreeSet<String>,
 }
 
-impl Loaded {
+impl ModuleResolver {
     /// Appends the module `name` to the load order, after its dependencies.
-    fn take(&mut self, name: &str) -> Result<()> {
-        let Some(path) = self.places.get(name).cloned() else { return Ok(()) };
+    fn add_with_dependencies(&mut self, name: &str) -> Result<()> {
+        let Some(path) = self.paths.get(name).cloned() else { return Ok(()) };
         if !self.seen.insert(name.to_owned()) {
             return Ok(());
         }
-        let bytes = read(&path)?;
-        needs(&bytes).iter().try_for_each(|other| self.take(other))?;
+        let bytes = read_module(&path)?;
+        module_dependencies(&bytes)
+            .iter()
+            .try_for_each(|dependency| self.add_with_dependencies(dependency))?;
         self.order.push((name.to_owned(), bytes));
         Ok(())
     }
 }
 
 /// Adds all modules under `dir` to `paths`, keyed by name with `-` replaced by `_`.
-fn list(folder: &Path, places: &mut BTreeMap<String, PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn index_modules(dir: &Path, paths: &mut BTreeMap<String, PathBuf>) -> std::io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            list(&path, places)?;
+            index_modules(&path, paths)?;
         } else if let Some((name, _)) =
             path.file_name().and_then(|name| name.to_str()?.split_once(".ko"))
         {
-            places.insert(name.replace('-', "_"), path);
+            paths.insert(name.replace('-', "_"), path);
         }
     }
     Ok(())
 }
 
 /// Reads a kernel module, decompressing it if necessary.
-fn read(path: &Path) -> Result<Vec<u8>> {
+fn read_module(path: &Path) -> Result<Vec<u8>> {
     let cannot_read = || format!("cannot read {}", path.display());
-    let end = path.extension().unwrap_or_default().to_string_lossy().into_owned();
-    let program = match &*end {
+    let extension = path.extension().unwrap_or_default().to_string_lossy().into_owned();
+    let program = match &*extension {
         "ko" => return fs::read(path).with_context(cannot_read),
         "gz" => {
             let mut bytes = Vec::new();
@@ -184,9 +189,9 @@ fn read(path: &Path) -> Result<Vec<u8>> {
         _ => bail!("cannot read {}: unknown file format", path.display()),
     };
     let mut command = Command::new(program);
-    let said = command.arg("-dc").arg(path).stdin(Stdio::null()).output();
-    match said {
-        Ok(said) if said.status.success() => Ok(said.stdout),
+    let output = command.arg("-dc").arg(path).stdin(Stdio::null()).output();
+    match output {
+        Ok(output) if output.status.success() => Ok(output.stdout),
         Ok(_) => bail!("cannot read {}: `{program}` failed to decompress the file", path.display()),
         Err(_) => Err(usage(
             format!(
@@ -199,7 +204,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 }
 
 /// Returns the module names in the `depends=` field of a kernel module.
-fn needs(module: &[u8]) -> Vec<String> {
+fn module_dependencies(module: &[u8]) -> Vec<String> {
     const FIELD: &[u8] = b"\0depends=";
     let Some(at) = module.windows(FIELD.len()).position(|part| part == FIELD) else {
         return Vec::new();
@@ -216,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    fn kernel(root: &Path, release: &str) {
+    fn create_fake_kernel(root: &Path, release: &str) {
         let modules = root.join("lib/modules").join(release).join("kernel/net");
         fs::create_dir_all(&modules).unwrap();
         fs::create_dir_all(root.join("boot")).unwrap();
@@ -228,14 +233,14 @@ mod tests {
     #[test]
     fn the_newest_kernel_is_taken_with_modules_in_their_order() {
         let root = tempfile::tempdir().unwrap();
-        let find = || Kernel::find_in(&[root.path().to_owned()]);
+        let find = || GuestKernel::find_in(&[root.path().to_owned()]);
         let why = find().unwrap_err();
         assert!(why.to_string().contains("needs a Linux kernel"), "{why}");
-        kernel(root.path(), "6.1.9-amd64");
-        kernel(root.path(), "6.1.10-amd64");
+        create_fake_kernel(root.path(), "6.1.9-amd64");
+        create_fake_kernel(root.path(), "6.1.10-amd64");
         let found = find().unwrap();
         assert_eq!(found.release, "6.1.10-amd64");
-        let modules = found.modules().unwrap();
+        let modules = found.read_modules().unwrap();
         let names: Vec<&str> = modules.iter().map(|(name, _)| &**name).collect();
         assert_eq!(names, ["nf_core", "nf_tables"]);
     }
@@ -243,7 +248,7 @@ mod tests {
     #[test]
     fn a_kernel_that_only_root_reads_is_named_with_the_command() {
         let root = tempfile::tempdir().unwrap();
-        kernel(root.path(), "6.8.0-generic");
+        create_fake_kernel(root.path(), "6.8.0-generic");
         let image = root.path().join("boot/vmlinuz-6.8.0-generic");
         fs::set_permissions(&image, fs::Permissions::from_mode(0o0)).unwrap();
         // Drop root's ability to read any file. Capabilities are per thread, so no other test is
@@ -251,7 +256,7 @@ mod tests {
         let mut sets = rustix::thread::capabilities(None).unwrap();
         sets.effective = rustix::thread::CapabilitySet::empty();
         rustix::thread::set_capabilities(None, sets).unwrap();
-        let why = Kernel::find_in(&[root.path().to_owned()]).unwrap_err();
+        let why = GuestKernel::find_in(&[root.path().to_owned()]).unwrap_err();
         assert!(why.to_string().ends_with("is readable only by root"), "{why}");
     }
 }

@@ -12,12 +12,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use super::guest::{AT, BRANCH, FAILED, LEFT, ORDERS};
-use super::watch::Watch;
+use super::guest::{BRANCH_FILE, JOB_FILE, STATUS_DONE, STATUS_FAILED, STATUS_TIME};
+use super::watchdog::VmWatchdog;
 use crate::codec;
 use crate::exit::usage;
 use crate::report::stdout;
-use crate::supervise::{Signals, spawn_unblocked};
+use crate::supervise::{SignalReceiver, spawn_unblocked};
 
 /// The QEMU executable, from the package `qemu-system-x86`.
 pub(super) const QEMU: &str = "qemu-system-x86_64";
@@ -26,62 +26,62 @@ pub(super) const QEMU: &str = "qemu-system-x86_64";
 pub(super) const MEMORY_MIB: u32 = 1536;
 
 /// Name of the saved VM state at which every replay log begins.
-pub(super) const START: &str = "start";
+pub(super) const START_STATE: &str = "start";
 
 /// Name of the saved VM state in the middle of a replay log.
-pub(super) const PLACE: &str = "place";
+pub(super) const SEEK_STATE: &str = "place";
 
 /// Disables fast string instructions, so that the kernel copies memory by words: a bytewise
 /// `rep movsb` counts as one instruction per byte.
-const PROCESSOR: &str = "max,-erms,-fsrm";
-const KERNEL_WORDS: &str = "console=ttyS0 quiet panic=-1 mitigations=off rdinit=/init \
+const CPU_MODEL: &str = "max,-erms,-fsrm";
+const KERNEL_CMDLINE: &str = "console=ttyS0 quiet panic=-1 mitigations=off rdinit=/init \
                             clearcpuid=rep_good,erms,fsrm -- __exact first";
 
 /// Time limit for the response to one QMP command.
-const ANSWER_BOUND: Duration = Duration::from_secs(120);
+const QMP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Interval between progress messages.
-const NOTE_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether QEMU writes its replay log or replays from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Log {
+pub(super) enum ReplayMode {
     Record,
-    Play,
+    Replay,
 }
 
 /// Configuration of a QEMU process. A replay needs the same values as its recording, except paths.
-pub(super) struct Setup<'a> {
+pub(super) struct VmConfig<'a> {
     /// Directory of the VM snapshot, which holds RAM, device state and kernel.
-    pub(super) saved: &'a Path,
+    pub(super) snapshot_dir: &'a Path,
     /// Directory for the files that QEMU writes.
-    pub(super) own: &'a Path,
+    pub(super) work_dir: &'a Path,
     /// Initramfs for the first boot; `None` when starting from a snapshot.
-    pub(super) image: Option<&'a Path>,
+    pub(super) initramfs: Option<&'a Path>,
     pub(super) seed: u64,
     /// Number of the alternative continuation; 0 for the original run.
     pub(super) branch: u32,
     /// Loopback port on which QEMU serves gdb.
-    pub(super) gdb: Option<u16>,
-    pub(super) log: Log,
+    pub(super) gdb_port: Option<u16>,
+    pub(super) mode: ReplayMode,
     /// True if the VM modifies the snapshot in place.
-    pub(super) keeps: bool,
+    pub(super) writes_snapshot: bool,
 }
 
-impl Setup<'_> {
+impl VmConfig<'_> {
     pub(super) fn log_file(&self) -> PathBuf {
-        self.own.join("log")
+        self.work_dir.join("log")
     }
 
-    fn said(&self) -> PathBuf {
-        self.own.join("said")
+    fn status_file(&self) -> PathBuf {
+        self.work_dir.join("said")
     }
 
-    pub(super) fn console(&self) -> PathBuf {
-        self.own.join("console")
+    pub(super) fn console_file(&self) -> PathBuf {
+        self.work_dir.join("console")
     }
 
-    fn words(&self) -> Result<Vec<String>> {
+    fn qemu_args(&self) -> Result<Vec<String>> {
         let path = |path: PathBuf| -> Result<String> {
             let text = path
                 .to_str()
@@ -89,16 +89,20 @@ impl Setup<'_> {
             // QEMU escapes a comma in an option value by doubling it.
             Ok(text.replace(',', ",,"))
         };
-        let (mode, keeps) = (if self.log == Log::Play { "replay" } else { "record" }, self.keeps);
-        let share = if keeps { "on" } else { "off" };
-        let image = self.image.map_or_else(|| self.saved.join("nothing"), Path::to_owned);
+        let (mode, writes_snapshot) = (
+            if self.mode == ReplayMode::Replay { "replay" } else { "record" },
+            self.writes_snapshot,
+        );
+        let share = if writes_snapshot { "on" } else { "off" };
+        let image =
+            self.initramfs.map_or_else(|| self.snapshot_dir.join("nothing"), Path::to_owned);
         let log = path(self.log_file())?;
-        let (memory, disk) = (path(self.saved.join("ram"))?, path(self.disk())?);
-        let words = [
+        let (memory, disk) = (path(self.snapshot_dir.join("ram"))?, path(self.devices_file())?);
+        let args = [
             ("-accel", "tcg,thread=single".into()),
             ("-icount", format!("shift=0,sleep=off,rr={mode},rrfile={log}")),
             ("-smp", "1".into()),
-            ("-cpu", PROCESSOR.into()),
+            ("-cpu", CPU_MODEL.into()),
             ("-m", MEMORY_MIB.to_string()),
             (
                 "-object",
@@ -117,33 +121,37 @@ impl Setup<'_> {
             ("-device", "pvpanic".into()),
             ("-seed", self.seed.to_string()),
             ("-rtc", "base=2026-01-01T00:00:00,clock=vm".into()),
-            ("-fw_cfg", format!("name={ORDERS},file={}", path(self.own.join("orders"))?)),
-            ("-fw_cfg", format!("name={BRANCH},string={}", self.branch)),
-            ("-chardev", format!("file,id=console,path={}", path(self.console())?)),
+            ("-fw_cfg", format!("name={JOB_FILE},file={}", path(self.work_dir.join("orders"))?)),
+            ("-fw_cfg", format!("name={BRANCH_FILE},string={}", self.branch)),
+            ("-chardev", format!("file,id=console,path={}", path(self.console_file())?)),
             ("-serial", "chardev:console".into()),
-            ("-chardev", format!("file,id=said,path={}", path(self.said())?)),
+            ("-chardev", format!("file,id=said,path={}", path(self.status_file())?)),
             ("-device", "isa-debugcon,iobase=0xe9,chardev=said".into()),
             ("-chardev", "stdio,id=talk,signal=off".into()),
             ("-mon", "chardev=talk,mode=control".into()),
-            ("-kernel", path(self.saved.join("kernel"))?),
+            ("-kernel", path(self.snapshot_dir.join("kernel"))?),
             ("-initrd", path(image)?),
-            ("-append", KERNEL_WORDS.into()),
+            ("-append", KERNEL_CMDLINE.into()),
             ("-drive", format!("file={disk},if=none,id=rr")),
         ];
-        let gdb = self.gdb.map(|port| ("-gdb", format!("tcp:127.0.0.1:{port}")));
-        let words = words.into_iter().chain(gdb);
-        let words = words.flat_map(|(name, value)| [name.to_owned(), value]);
-        Ok(words.filter(|word| !word.is_empty()).collect())
+        let gdb = self.gdb_port.map(|port| ("-gdb", format!("tcp:127.0.0.1:{port}")));
+        let args = args.into_iter().chain(gdb);
+        let args = args.flat_map(|(name, value)| [name.to_owned(), value]);
+        Ok(args.filter(|arg| !arg.is_empty()).collect())
     }
 
     /// Returns the device state file. QEMU writes to it, so a run gets a private copy.
-    fn disk(&self) -> PathBuf {
-        if self.keeps { self.saved.join("devices") } else { self.own.join("devices") }
+    fn devices_file(&self) -> PathBuf {
+        if self.writes_snapshot {
+            self.snapshot_dir.join("devices")
+        } else {
+            self.work_dir.join("devices")
+        }
     }
 }
 
 /// The guest's final status: the run's duration and the location of its result archive.
-pub(super) struct Stood {
+pub(super) struct GuestCompletion {
     pub(super) took: Duration,
     /// Address of the result archive in guest memory; `bytes` is its length.
     address: u64,
@@ -151,41 +159,41 @@ pub(super) struct Stood {
 }
 
 /// A running QEMU process.
-pub(super) struct Machine<'a> {
+pub(super) struct QemuVm<'a> {
     child: Child,
     stdin: ChildStdin,
-    heard: Receiver<String>,
-    setup: &'a Setup<'a>,
+    qmp_lines: Receiver<String>,
+    config: &'a VmConfig<'a>,
 }
 
-impl<'a> Machine<'a> {
+impl<'a> QemuVm<'a> {
     /// Starts QEMU with the VM paused.
     ///
     /// # Errors
     /// A usage error if QEMU is missing.
-    pub(super) fn start(setup: &'a Setup<'a>) -> Result<Machine<'a>> {
-        if !setup.keeps {
-            fs::copy(setup.saved.join("devices"), setup.disk())
+    pub(super) fn start(config: &'a VmConfig<'a>) -> Result<QemuVm<'a>> {
+        if !config.writes_snapshot {
+            fs::copy(config.snapshot_dir.join("devices"), config.devices_file())
                 .context("cannot copy the device state of the VM snapshot")?;
         }
-        let errors =
-            File::create(setup.own.join("errors")).context("cannot create QEMU's error log")?;
+        let errors = File::create(config.work_dir.join("errors"))
+            .context("cannot create QEMU's error log")?;
         let mut command = Command::new("/proc/self/exe");
         command
             .args(["__exact", "emulate"])
-            .args(setup.words()?)
+            .args(config.qemu_args()?)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(errors);
         // Use a new process group, so that ctrl-C in the terminal does not reach QEMU.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let mut child = spawn_unblocked(&mut command).context("cannot start QEMU")?;
-        let (stdin, said) = (child.stdin.take(), child.stdout.take());
-        let (stdin, said) = stdin.zip(said).context("cannot connect to QEMU")?;
-        let (tell, heard) = channel();
+        let (stdin, qmp_output) = (child.stdin.take(), child.stdout.take());
+        let (stdin, qmp_output) = stdin.zip(qmp_output).context("cannot connect to QEMU")?;
+        let (sender, qmp_lines) = channel();
         let listen = move || {
-            for line in BufReader::new(said).lines().map_while(Result::ok) {
-                if tell.send(line).is_err() {
+            for line in BufReader::new(qmp_output).lines().map_while(Result::ok) {
+                if sender.send(line).is_err() {
                     break;
                 }
             }
@@ -194,16 +202,16 @@ impl<'a> Machine<'a> {
             .name("qemu".into())
             .spawn(listen)
             .context("cannot start reading QEMU's output")?;
-        let mut machine = Machine { child, stdin, heard, setup };
-        machine.ask("qmp_capabilities", json!({}))?;
+        let mut machine = QemuVm { child, stdin, qmp_lines, config };
+        machine.execute_qmp("qmp_capabilities", json!({}))?;
         Ok(machine)
     }
 
     /// Waits for QEMU after an unexpected exit and returns an error with the cause.
-    fn death(&mut self) -> anyhow::Error {
+    fn exit_error(&mut self) -> anyhow::Error {
         let status = self.child.wait().map_or_else(|why| why.to_string(), |code| code.to_string());
-        let errors = tail(&self.setup.own.join("errors"));
-        let why = if errors.is_empty() { tail(&self.setup.console()) } else { errors };
+        let errors = tail(&self.config.work_dir.join("errors"));
+        let why = if errors.is_empty() { tail(&self.config.console_file()) } else { errors };
         // A process killed by a signal prints nothing, so fall back on the exit status.
         let why = if why.is_empty() { status } else { why };
         if why.contains("No space left") {
@@ -215,59 +223,59 @@ impl<'a> Machine<'a> {
         anyhow!("the VM exited unexpectedly: {why}")
     }
 
-    fn ask(&mut self, what: &str, with: Value) -> Result<Value> {
-        let line = codec::json(&json!({ "execute": what, "arguments": with }));
+    fn execute_qmp(&mut self, command: &str, arguments: Value) -> Result<Value> {
+        let line = codec::to_json(&json!({ "execute": command, "arguments": arguments }));
         if writeln!(self.stdin, "{line}").is_err() {
-            return Err(self.death());
+            return Err(self.exit_error());
         }
-        let until = Instant::now() + ANSWER_BOUND;
+        let deadline = Instant::now() + QMP_TIMEOUT;
         loop {
-            let left = until.saturating_duration_since(Instant::now());
-            let line = match self.heard.recv_timeout(left) {
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let line = match self.qmp_lines.recv_timeout(remaining) {
                 Ok(line) => line,
                 Err(RecvTimeoutError::Timeout) => {
-                    bail!("QEMU did not respond to the command `{what}`")
+                    bail!("QEMU did not respond to the command `{command}`")
                 }
-                Err(RecvTimeoutError::Disconnected) => return Err(self.death()),
+                Err(RecvTimeoutError::Disconnected) => return Err(self.exit_error()),
             };
-            let answer: Value =
+            let response: Value =
                 codec::from_json(&line).context("cannot parse a response from QEMU")?;
-            if let Some(error) = answer.get("error") {
+            if let Some(error) = response.get("error") {
                 bail!(
-                    "QEMU rejected the command `{what}`: {}",
+                    "QEMU rejected the command `{command}`: {}",
                     error["desc"].as_str().unwrap_or_default()
                 );
             }
-            if let Some(answer) = answer.get("return") {
-                return Ok(answer.clone());
+            if let Some(response) = response.get("return") {
+                return Ok(response.clone());
             }
         }
     }
 
     /// Runs `savevm` or `loadvm` for the device state only; the RAM stays in its backing file.
-    fn state(&mut self, verb: &str, name: &str) -> Result<()> {
+    fn run_snapshot_command(&mut self, command: &str, name: &str) -> Result<()> {
         let ignored =
             json!({ "capabilities": [{ "capability": "x-ignore-shared", "state": true }] });
-        self.ask("migrate-set-capabilities", ignored)?;
-        let line = json!({ "command-line": format!("{verb} {name}") });
-        let said = self.ask("human-monitor-command", line)?;
-        match said.as_str().map(str::trim) {
+        self.execute_qmp("migrate-set-capabilities", ignored)?;
+        let line = json!({ "command-line": format!("{command} {name}") });
+        let response = self.execute_qmp("human-monitor-command", line)?;
+        match response.as_str().map(str::trim) {
             Some("") | None => Ok(()),
-            Some(why) => Err(anyhow!("{verb}: {why}")),
+            Some(why) => Err(anyhow!("{command}: {why}")),
         }
     }
 
-    pub(super) fn save(&mut self, name: &str) -> Result<()> {
-        self.state("savevm", name)
+    pub(super) fn save_state(&mut self, name: &str) -> Result<()> {
+        self.run_snapshot_command("savevm", name)
     }
 
-    pub(super) fn load(&mut self, name: &str) -> Result<()> {
-        self.state("loadvm", name)
+    pub(super) fn load_state(&mut self, name: &str) -> Result<()> {
+        self.run_snapshot_command("loadvm", name)
     }
 
     /// Shuts QEMU down cleanly, so that a replay log being recorded is complete.
-    pub(super) fn end(mut self) -> Result<()> {
-        if self.setup.log == Log::Play {
+    pub(super) fn shut_down(mut self) -> Result<()> {
+        if self.config.mode == ReplayMode::Replay {
             return Ok(());
         }
         // Use a signal: QEMU logs it after the last executed instructions, but logs `quit` before
@@ -277,7 +285,7 @@ impl<'a> Machine<'a> {
         );
         kill(pid, Signal::SIGTERM).context("cannot stop QEMU")?;
         let status = self.child.wait().context("cannot wait for QEMU to exit")?;
-        if status.success() { Ok(()) } else { Err(self.death()) }
+        if status.success() { Ok(()) } else { Err(self.exit_error()) }
     }
 
     /// Runs the VM until the guest stops it or its clock reaches `until_ms`.
@@ -286,91 +294,95 @@ impl<'a> Machine<'a> {
     /// If QEMU exits or hangs, the guest reports a failure, or the user interrupts the run.
     pub(super) fn run(
         &mut self,
-        signals: &Signals,
-        what: &str,
+        signals: &SignalReceiver,
+        label: &str,
         until_ms: Option<u64>,
-    ) -> Result<Option<Stood>> {
-        self.ask("cont", json!({}))?;
-        let began = Instant::now();
-        let mut watch = Watch::new(self.child.id());
-        let mut noted = began;
+    ) -> Result<Option<GuestCompletion>> {
+        self.execute_qmp("cont", json!({}))?;
+        let started = Instant::now();
+        let mut watchdog = VmWatchdog::new(self.child.id());
+        let mut last_progress = started;
         loop {
-            match self.heard.recv_timeout(Duration::from_millis(50)) {
+            match self.qmp_lines.recv_timeout(Duration::from_millis(50)) {
                 Ok(line) if line.contains("\"STOP\"") => break,
                 Ok(_) | Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return Err(self.death()),
+                Err(RecvTimeoutError::Disconnected) => return Err(self.exit_error()),
             }
-            if signals.came()? > 0 {
-                return Err(anyhow::Error::new(Interrupted));
+            if signals.drain_stop_requests()? > 0 {
+                return Err(anyhow::Error::new(VmInterrupted));
             }
-            let said = self.words_said();
-            let at_ms =
-                said.iter().rev().find_map(|line| line.strip_prefix(AT)?.parse::<u64>().ok());
+            let status_lines = self.read_status_lines();
+            let at_ms = status_lines
+                .iter()
+                .rev()
+                .find_map(|line| line.strip_prefix(STATUS_TIME)?.parse::<u64>().ok());
             if let (Some(at_ms), Some(until_ms)) = (at_ms, until_ms)
                 && at_ms >= until_ms
             {
-                self.ask("stop", json!({}))?;
+                self.execute_qmp("stop", json!({}))?;
                 return Ok(None);
             }
             let at_s = at_ms.map(|at_ms| at_ms / 1_000);
-            if let Some(why) = watch.complaint(at_s) {
+            if let Some(why) = watchdog.detect_hang(at_s) {
                 bail!("{why}");
             }
-            if noted.elapsed() >= NOTE_EVERY {
-                noted = Instant::now();
-                let took_s = began.elapsed().as_secs();
+            if last_progress.elapsed() >= PROGRESS_INTERVAL {
+                last_progress = Instant::now();
+                let took_s = started.elapsed().as_secs();
                 match at_s {
-                    Some(at_s) => stdout::note(&format!(
-                        "{what}: {at_s} s of VM time after {took_s} s of real time"
+                    Some(at_s) => stdout::print_note(&format!(
+                        "{label}: {at_s} s of VM time after {took_s} s of real time"
                     )),
-                    None => stdout::note(&format!("{what}: {took_s} s")),
+                    None => stdout::print_note(&format!("{label}: {took_s} s")),
                 }
             }
         }
-        let said = self.words_said();
-        if let Some(why) = said.iter().find_map(|line| line.strip_prefix(FAILED)) {
+        let status_lines = self.read_status_lines();
+        if let Some(why) = status_lines.iter().find_map(|line| line.strip_prefix(STATUS_FAILED)) {
             bail!("error inside the VM: {why}");
         }
-        Ok(said.iter().find_map(|line| {
-            let mut words = line.strip_prefix(LEFT)?.split(' ');
-            Some(Stood {
-                took: Duration::from_millis(words.next()?.parse().ok()?),
-                address: words.next()?.parse().ok()?,
-                bytes: words.next()?.parse().ok()?,
+        Ok(status_lines.iter().find_map(|line| {
+            let mut fields = line.strip_prefix(STATUS_DONE)?.split(' ');
+            Some(GuestCompletion {
+                took: Duration::from_millis(fields.next()?.parse().ok()?),
+                address: fields.next()?.parse().ok()?,
+                bytes: fields.next()?.parse().ok()?,
             })
         }))
     }
 
     /// Returns an error if QEMU has exited.
-    pub(super) fn check(&mut self) -> Result<()> {
+    pub(super) fn check_alive(&mut self) -> Result<()> {
         match self.child.try_wait().context("cannot check whether QEMU is still running")? {
-            Some(_) => Err(self.death()),
+            Some(_) => Err(self.exit_error()),
             None => Ok(()),
         }
     }
 
     /// Describes why the VM stopped, from QEMU's status, QEMU's errors and the guest console.
-    pub(super) fn last_words(&mut self) -> String {
-        let state = self.ask("query-status", json!({}));
+    pub(super) fn describe_stop(&mut self) -> String {
+        let state = self.execute_qmp("query-status", json!({}));
         let state = state.map_or_else(
             |why| format!("{why:#}"),
             |state| state["status"].as_str().unwrap_or_default().to_owned(),
         );
-        let said = [tail(&self.setup.own.join("errors")), tail(&self.setup.console())];
-        let said = said.into_iter().filter(|said| !said.is_empty());
-        std::iter::once(state).chain(said).collect::<Vec<_>>().join("; ")
+        let log_tail =
+            [tail(&self.config.work_dir.join("errors")), tail(&self.config.console_file())];
+        let log_tail = log_tail.into_iter().filter(|log_tail| !log_tail.is_empty());
+        std::iter::once(state).chain(log_tail).collect::<Vec<_>>().join("; ")
     }
 
-    fn words_said(&self) -> Vec<String> {
-        let text = fs::read(self.setup.said()).unwrap_or_default();
+    fn read_status_lines(&self) -> Vec<String> {
+        let text = fs::read(self.config.status_file()).unwrap_or_default();
         String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
     }
 
     /// Reads the result archive from the memory of a stopped VM.
-    pub(super) fn take(&mut self, stood: &Stood) -> Result<Vec<u8>> {
-        let file = self.setup.own.join("left");
-        let with = json!({ "val": stood.address, "size": stood.bytes, "filename": file });
-        self.ask("memsave", with).context("cannot read the VM's memory")?;
+    pub(super) fn read_results(&mut self, completion: &GuestCompletion) -> Result<Vec<u8>> {
+        let file = self.config.work_dir.join("left");
+        let arguments =
+            json!({ "val": completion.address, "size": completion.bytes, "filename": file });
+        self.execute_qmp("memsave", arguments).context("cannot read the VM's memory")?;
         let bytes = fs::read(&file).context("cannot read the run's result files from the VM")?;
         fs::remove_file(&file).context("cannot remove the temporary copy of the run's results")?;
         Ok(bytes)
@@ -386,7 +398,7 @@ fn tail(path: &Path) -> String {
 }
 
 /// Kills QEMU, so that no VM outlives an error.
-impl Drop for Machine<'_> {
+impl Drop for QemuVm<'_> {
     fn drop(&mut self) {
         // QEMU may have exited already.
         let _ = self.child.kill();
@@ -396,21 +408,21 @@ impl Drop for Machine<'_> {
 
 /// Error returned when the user interrupts a VM with a signal.
 #[derive(Debug)]
-pub(crate) struct Interrupted;
+pub(crate) struct VmInterrupted;
 
-impl std::fmt::Display for Interrupted {
+impl std::fmt::Display for VmInterrupted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("interrupted")
     }
 }
 
-impl std::error::Error for Interrupted {}
+impl std::error::Error for VmInterrupted {}
 
 /// Returns the installed QEMU version; a replay log works only with the version that wrote it.
 ///
 /// # Errors
 /// A usage error if QEMU is missing or the host is not x86-64.
-pub(super) fn version() -> Result<String> {
+pub(super) fn qemu_version() -> Result<String> {
     // The x86-64 VM runs the host's own binaries.
     if !cfg!(target_arch = "x86_64") {
         return Err(usage(
@@ -421,14 +433,14 @@ pub(super) fn version() -> Result<String> {
             "run without `--exact`, or use an x86-64 machine",
         ));
     }
-    let said = Command::new(QEMU).arg("--version").stdin(Stdio::null()).output();
-    let said = said.map_err(|_| {
+    let output = Command::new(QEMU).arg("--version").stdin(Stdio::null()).output();
+    let output = output.map_err(|_| {
         usage(
             format!("`--exact` needs the program `{QEMU}`, which was not found"),
             "install QEMU: `apt-get install --no-install-recommends qemu-system-x86`",
         )
     })?;
-    let text = String::from_utf8_lossy(&said.stdout);
+    let text = String::from_utf8_lossy(&output.stdout);
     let version = text.lines().next().unwrap_or_default();
     Ok(version.trim_start_matches("QEMU emulator version ").trim().to_owned())
 }

@@ -11,17 +11,17 @@
 //!        └ squall run     an ordinary run, unaware of the VM
 //! ```
 
-mod carry;
 mod disk;
 mod guest;
-mod image;
+mod guest_files;
+mod initramfs;
 mod kernel;
 mod machine;
-mod needs;
 mod port;
 mod recording;
-mod saved;
-mod watch;
+mod snapshot;
+mod snapshot_archive;
+mod watchdog;
 
 use std::ffi::OsString;
 use std::fs;
@@ -32,29 +32,34 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use sha2::{Digest, Sha256};
 
-use self::guest::LOOK;
-pub(crate) use self::guest::Orders;
-use self::image::Image;
-pub(crate) use self::machine::Interrupted;
-use self::machine::{Log, Machine, PLACE, START, Setup};
-pub(crate) use self::needs::image;
-pub(crate) use self::recording::{Recording, said};
-use self::recording::{files_of, unpack_log};
-use self::saved::Saved;
+use self::guest::COLLECT_BRANCH;
+pub(crate) use self::guest::GuestJob;
+pub(crate) use self::guest_files::build_initramfs;
+use self::initramfs::Initramfs;
+pub(crate) use self::machine::VmInterrupted;
+use self::machine::{QemuVm, ReplayMode, SEEK_STATE, START_STATE, VmConfig};
+pub(crate) use self::recording::{ExactRecording, guest_output};
+use self::recording::{hash_result_files, unpack_log};
+use self::snapshot::VmSnapshot;
 use crate::codec;
 use crate::exit::usage;
 use crate::report::stdout;
-use crate::results::RunFolder;
-use crate::supervise::Signals;
+use crate::results::RunDirectory;
+use crate::supervise::SignalReceiver;
 
 /// Runs `job` in the VM and records it. Writes the result files and the recording to `run_dir`.
 ///
 /// # Errors
-/// A usage error if a prerequisite is missing; [`Interrupted`] if the user interrupted the run.
-pub(crate) fn record(image: Image, orders: &Orders, folder: &RunFolder, out: &Path) -> Result<()> {
-    let signals = Signals::take()?;
-    let saved = Saved::with(image, out, &signals)?;
-    record_from(&saved, orders, 0, folder, &signals)
+/// A usage error if a prerequisite is missing; [`VmInterrupted`] if the user interrupted the run.
+pub(crate) fn record(
+    image: Initramfs,
+    job: &GuestJob,
+    run_dir: &RunDirectory,
+    out: &Path,
+) -> Result<()> {
+    let signals = SignalReceiver::install()?;
+    let snapshot = VmSnapshot::find_or_create(image, out, &signals)?;
+    record_from_snapshot(&snapshot, job, 0, run_dir, &signals)
 }
 
 /// Records an alternative continuation of a recorded run, starting at VM time `at_ms`. Each
@@ -62,60 +67,76 @@ pub(crate) fn record(image: Image, orders: &Orders, folder: &RunFolder, out: &Pa
 ///
 /// # Errors
 /// Those of [`record`] and of a replay.
-pub(crate) fn branch(
-    recording: &Recording,
-    run: &RunFolder,
+pub(crate) fn record_branch(
+    recording: &ExactRecording,
+    run: &RunDirectory,
     out: &Path,
     at_ms: u64,
     branch: u32,
-    folder: &RunFolder,
+    run_dir: &RunDirectory,
 ) -> Result<()> {
-    let signals = Signals::take()?;
-    let saved = Saved::at(recording, run, out, at_ms, &signals)?;
-    record_from(&saved, &recording.orders, branch, folder, &signals)
+    let signals = SignalReceiver::install()?;
+    let snapshot = VmSnapshot::at_time(recording, run, out, at_ms, &signals)?;
+    record_from_snapshot(&snapshot, &recording.orders, branch, run_dir, &signals)
 }
 
-fn record_from(
-    saved: &Saved,
-    orders: &Orders,
+fn record_from_snapshot(
+    snapshot: &VmSnapshot,
+    job: &GuestJob,
     branch: u32,
-    folder: &RunFolder,
-    signals: &Signals,
+    run_dir: &RunDirectory,
+    signals: &SignalReceiver,
 ) -> Result<()> {
-    let own = folder.exact();
-    fs::create_dir(&own).with_context(|| format!("cannot create {}", own.display()))?;
-    let went =
-        go(Way { saved, own: &own, orders, branch, log: Log::Record, from: START }, signals)?;
-    let files = files_of(&went.left)?;
-    recording::unpack(&went.left, folder.root())?;
-    let recording = Recording {
-        machine: saved.about.clone(),
-        orders: orders.clone(),
+    let work_dir = run_dir.recording_dir();
+    fs::create_dir(&work_dir).with_context(|| format!("cannot create {}", work_dir.display()))?;
+    let output = execute_in_vm(
+        VmExecution {
+            snapshot,
+            work_dir: &work_dir,
+            job,
+            branch,
+            mode: ReplayMode::Record,
+            start_state: START_STATE,
+        },
+        signals,
+    )?;
+    let files = hash_result_files(&output.archive)?;
+    recording::extract_results(&output.archive, run_dir.root())?;
+    let recording = ExactRecording {
+        machine: snapshot.info.clone(),
+        orders: job.clone(),
         branch,
-        took_ms: went.took_ms,
+        took_ms: output.took_ms,
         files,
     };
-    recording.keep(&own)
+    recording.save(&work_dir)
 }
 
 /// Returns all files of a recorded run, including the nodes' data, as they were at VM time `at_ms`.
 ///
 /// # Errors
 /// Those of [`record_branch`].
-pub(crate) fn look(
-    recording: &Recording,
-    run: &RunFolder,
+pub(crate) fn collect_files_at(
+    recording: &ExactRecording,
+    run: &RunDirectory,
     out: &Path,
     at_ms: u64,
 ) -> Result<Vec<(PathBuf, Vec<u8>)>> {
-    let signals = Signals::take()?;
-    let saved = Saved::at(recording, run, out, at_ms, &signals)?;
-    let own = folder_beside(run)?;
-    let orders = &recording.orders;
-    let way = Way { saved: &saved, own: &own, orders, branch: LOOK, log: Log::Record, from: START };
-    let went = go(way, &signals);
-    let _ = fs::remove_dir_all(&own);
-    recording::list(&went?.left)
+    let signals = SignalReceiver::install()?;
+    let snapshot = VmSnapshot::at_time(recording, run, out, at_ms, &signals)?;
+    let work_dir = create_work_dir(run)?;
+    let job = &recording.orders;
+    let execution = VmExecution {
+        snapshot: &snapshot,
+        work_dir: &work_dir,
+        job,
+        branch: COLLECT_BRANCH,
+        mode: ReplayMode::Record,
+        start_state: START_STATE,
+    };
+    let output = execute_in_vm(execution, &signals);
+    let _ = fs::remove_dir_all(&work_dir);
+    recording::read_result_files(&output?.archive)
 }
 
 /// Calls `pack` with the VM snapshot temporarily archived into the run directory. If the run was
@@ -123,23 +144,24 @@ pub(crate) fn look(
 ///
 /// # Errors
 /// If the snapshot cannot be archived, or `pack` fails.
-pub(crate) fn with_machine<R>(
-    folder: &RunFolder,
+pub(crate) fn with_packed_snapshot<R>(
+    run_dir: &RunDirectory,
     out: &Path,
     pack: impl FnOnce() -> Result<R>,
 ) -> Result<R> {
-    let Some(recording) = Recording::of(folder)? else { return pack() };
-    let saved = match Saved::of_run(&recording, folder, out) {
-        Ok(saved) => saved,
+    let Some(recording) = ExactRecording::load(run_dir)? else { return pack() };
+    let snapshot = match VmSnapshot::for_recording(&recording, run_dir, out) {
+        Ok(snapshot) => snapshot,
         Err(why) => {
-            stdout::note(&format!("the archive will not support exact replay: {why:#}"));
+            stdout::print_note(&format!("the archive will not support exact replay: {why:#}"));
             return pack();
         }
     };
-    let beside = saved::packed_in(folder);
-    let packed = carry::pack(&saved.folder, &beside).and_then(|()| pack());
+    let snapshot_archive = snapshot::snapshot_archive_path(run_dir);
+    let packed =
+        snapshot_archive::pack_snapshot(&snapshot.dir, &snapshot_archive).and_then(|()| pack());
     // The snapshot is as large as the rest of the run, and the archive has a copy.
-    let _ = fs::remove_file(&beside);
+    let _ = fs::remove_file(&snapshot_archive);
     packed
 }
 
@@ -147,133 +169,159 @@ pub(crate) fn with_machine<R>(
 ///
 /// # Errors
 /// A usage error whose hint is the command that installs the missing part.
-pub(crate) fn ready() -> Result<String> {
-    Ok(format!("QEMU {}, Linux {}", machine::version()?, kernel::Kernel::find()?.release))
+pub(crate) fn check_prerequisites() -> Result<String> {
+    Ok(format!("QEMU {}, Linux {}", machine::qemu_version()?, kernel::GuestKernel::find()?.release))
 }
 
 /// Result of comparing an exact replay with its recording.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Played {
+pub(crate) struct ReplayComparison {
     /// Number of files that the replay produced.
-    pub(crate) files: usize,
+    pub(crate) n_files: usize,
     /// Names of the files that differ from the recording.
-    pub(crate) other: Vec<String>,
+    pub(crate) differing: Vec<String>,
 }
 
 /// Replays a recorded run, from VM time `at_ms` if given, and compares its files byte for byte.
 ///
 /// # Errors
 /// A usage error if the QEMU version or the snapshot differs from the recording.
-pub(crate) fn play(
-    recording: &Recording,
-    folder: &RunFolder,
+pub(crate) fn replay(
+    recording: &ExactRecording,
+    run_dir: &RunDirectory,
     out: &Path,
     at_ms: Option<u64>,
-) -> Result<Played> {
-    let signals = Signals::take()?;
-    let (saved, from) = match at_ms {
-        Some(at_ms) => (Saved::at(recording, folder, out, at_ms, &signals)?, PLACE),
-        None => (Saved::of_run(recording, folder, out)?, START),
+) -> Result<ReplayComparison> {
+    let signals = SignalReceiver::install()?;
+    let (snapshot, from) = match at_ms {
+        Some(at_ms) => (VmSnapshot::at_time(recording, run_dir, out, at_ms, &signals)?, SEEK_STATE),
+        None => (VmSnapshot::for_recording(recording, run_dir, out)?, START_STATE),
     };
     if at_ms.is_none() {
-        recording.fits(&machine::version()?, &saved.about)?;
+        recording.check_compatible(&machine::qemu_version()?, &snapshot.info)?;
     }
-    let own = folder_beside(folder)?;
-    let played = (|| {
-        unpack_log(&folder.exact(), &own.join("log"))?;
-        let (orders, branch) = (&recording.orders, recording.branch);
-        let way = Way { saved: &saved, own: &own, orders, branch, log: Log::Play, from };
-        let files = files_of(&go(way, &signals)?.left)?;
-        Ok(Played { files: files.len(), other: recording.other(&files) })
+    let work_dir = create_work_dir(run_dir)?;
+    let comparison = (|| {
+        unpack_log(&run_dir.recording_dir(), &work_dir.join("log"))?;
+        let (job, branch) = (&recording.orders, recording.branch);
+        let execution = VmExecution {
+            snapshot: &snapshot,
+            work_dir: &work_dir,
+            job,
+            branch,
+            mode: ReplayMode::Replay,
+            start_state: from,
+        };
+        let files = hash_result_files(&execute_in_vm(execution, &signals)?.archive)?;
+        Ok(ReplayComparison { n_files: files.len(), differing: recording.differing_files(&files) })
     })();
     // The work directory holds nothing beyond the returned result.
-    let _ = fs::remove_dir_all(&own);
-    played
+    let _ = fs::remove_dir_all(&work_dir);
+    comparison
 }
 
 /// Pauses a replay at VM time `at_ms` and serves gdb on `port` until the user interrupts it.
 ///
 /// # Errors
 /// Those of [`replay`].
-pub(crate) fn hold(
-    recording: &Recording,
-    folder: &RunFolder,
+pub(crate) fn debug_at(
+    recording: &ExactRecording,
+    run_dir: &RunDirectory,
     out: &Path,
     at_ms: u64,
     port: u16,
 ) -> Result<()> {
-    let signals = Signals::take()?;
-    let saved = Saved::at(recording, folder, out, at_ms, &signals)?;
-    let own = folder_beside(folder)?;
-    let held = (|| {
-        unpack_log(&folder.exact(), &own.join("log"))?;
-        let (orders, branch) = (&recording.orders, recording.branch);
-        let way = Way { saved: &saved, own: &own, orders, branch, log: Log::Play, from: PLACE };
-        let setup = Setup { gdb: Some(port), ..way.setup()? };
-        let mut machine = Machine::start(&setup)?;
-        machine.load(PLACE).context("cannot load the VM snapshot of the requested time")?;
-        stdout::note(&format!(
+    let signals = SignalReceiver::install()?;
+    let snapshot = VmSnapshot::at_time(recording, run_dir, out, at_ms, &signals)?;
+    let work_dir = create_work_dir(run_dir)?;
+    let result = (|| {
+        unpack_log(&run_dir.recording_dir(), &work_dir.join("log"))?;
+        let (job, branch) = (&recording.orders, recording.branch);
+        let execution = VmExecution {
+            snapshot: &snapshot,
+            work_dir: &work_dir,
+            job,
+            branch,
+            mode: ReplayMode::Replay,
+            start_state: SEEK_STATE,
+        };
+        let setup = VmConfig { gdb_port: Some(port), ..execution.prepare_config()? };
+        let mut machine = QemuVm::start(&setup)?;
+        machine
+            .load_state(SEEK_STATE)
+            .context("cannot load the VM snapshot of the requested time")?;
+        stdout::print_note(&format!(
             "the VM is paused; attach with `gdb -ex 'set remotetimeout 60' -ex 'target remote \
              127.0.0.1:{port}'`, or press ctrl-C to stop the VM"
         ));
         while signals.wait()? == 0 {
-            machine.check()?;
+            machine.check_alive()?;
         }
         Ok(())
     })();
-    let _ = fs::remove_dir_all(&own);
-    held
+    let _ = fs::remove_dir_all(&work_dir);
+    result
 }
 
-fn folder_beside(folder: &RunFolder) -> Result<PathBuf> {
-    let own = folder.exact().join(format!("play-{}", std::process::id()));
-    fs::create_dir(&own).with_context(|| format!("cannot create {}", own.display()))?;
-    Ok(own)
+fn create_work_dir(run_dir: &RunDirectory) -> Result<PathBuf> {
+    let work_dir = run_dir.recording_dir().join(format!("play-{}", std::process::id()));
+    fs::create_dir(&work_dir).with_context(|| format!("cannot create {}", work_dir.display()))?;
+    Ok(work_dir)
 }
 
 /// Parameters for one recording or replay that starts from a VM snapshot.
 #[derive(Clone, Copy)]
-struct Way<'a> {
-    saved: &'a Saved,
+struct VmExecution<'a> {
+    snapshot: &'a VmSnapshot,
     /// Directory for the files that QEMU writes.
-    own: &'a Path,
-    orders: &'a Orders,
+    work_dir: &'a Path,
+    job: &'a GuestJob,
     branch: u32,
-    log: Log,
+    mode: ReplayMode,
     /// Name of the saved VM state to load first.
-    from: &'static str,
+    start_state: &'static str,
 }
 
-impl<'a> Way<'a> {
-    fn setup(&self) -> Result<Setup<'a>> {
-        let Way { saved, own, orders, branch, log, .. } = *self;
-        fs::write(own.join("orders"), codec::json(orders))
+impl<'a> VmExecution<'a> {
+    fn prepare_config(&self) -> Result<VmConfig<'a>> {
+        let VmExecution { snapshot, work_dir, job, branch, mode: log, .. } = *self;
+        fs::write(work_dir.join("orders"), codec::to_json(job))
             .context("cannot write the run parameters")?;
-        let (saved, seed) = (&*saved.folder, orders.seed);
-        Ok(Setup { saved, own, image: None, seed, branch, gdb: None, log, keeps: false })
+        let (snapshot, seed) = (&*snapshot.dir, job.seed);
+        Ok(VmConfig {
+            snapshot_dir: snapshot,
+            work_dir,
+            initramfs: None,
+            seed,
+            branch,
+            gdb_port: None,
+            mode: log,
+            writes_snapshot: false,
+        })
     }
 }
 
-struct Went {
+struct VmOutput {
     took_ms: u64,
-    left: Vec<u8>,
+    archive: Vec<u8>,
 }
 
-fn go(way: Way<'_>, signals: &Signals) -> Result<Went> {
-    let setup = way.setup()?;
-    let what = if way.log == Log::Play { "played" } else { "recorded" };
-    let mut machine = Machine::start(&setup)?;
-    machine.load(way.from).context("cannot load the VM snapshot")?;
-    let Some(stood) = machine.run(signals, what, None)? else {
+fn execute_in_vm(execution: VmExecution<'_>, signals: &SignalReceiver) -> Result<VmOutput> {
+    let setup = execution.prepare_config()?;
+    let label = if execution.mode == ReplayMode::Replay { "played" } else { "recorded" };
+    let mut machine = QemuVm::start(&setup)?;
+    machine.load_state(execution.start_state).context("cannot load the VM snapshot")?;
+    let Some(location) = machine.run(signals, label, None)? else {
         // A guest kernel panic also stops the VM.
-        bail!("the VM stopped too early: {}", machine.last_words());
+        bail!("the VM stopped too early: {}", machine.describe_stop());
     };
-    let left = machine.take(&stood)?;
-    machine.end()?;
+    let archive = machine.read_results(&location)?;
+    machine.shut_down()?;
     for name in ["devices", "orders", "said", "errors"] {
-        fs::remove_file(way.own.join(name)).with_context(|| format!("cannot remove {name}"))?;
+        fs::remove_file(execution.work_dir.join(name))
+            .with_context(|| format!("cannot remove {name}"))?;
     }
-    Ok(Went { took_ms: u64::try_from(stood.took.as_millis()).unwrap_or(u64::MAX), left })
+    Ok(VmOutput { took_ms: u64::try_from(location.took.as_millis()).unwrap_or(u64::MAX), archive })
 }
 
 /// Implements `squall __exact`: acts as the guest's init, or execs QEMU so that it dies with its
@@ -281,17 +329,17 @@ fn go(way: Way<'_>, signals: &Signals) -> Result<Went> {
 ///
 /// # Errors
 /// If `role` is unknown or a step fails.
-pub(crate) fn hidden(what: &str, words: &[OsString]) -> Result<u8> {
-    match what {
-        "first" | "second" => guest::live(what == "second"),
+pub(crate) fn run_hidden_command(role: &str, args: &[OsString]) -> Result<u8> {
+    match role {
+        "first" | "second" => guest::run_init(role == "second"),
         "emulate" => {
             crate::sandbox::enter::die_with_parent()?;
-            Err(Command::new(machine::QEMU).args(words).exec()).context("cannot start QEMU")
+            Err(Command::new(machine::QEMU).args(args).exec()).context("cannot start QEMU")
         }
-        _ => Err(usage(format!("unknown argument `{what}`"), "")),
+        _ => Err(usage(format!("unknown argument `{role}`"), "")),
     }
 }
 
-fn hash(bytes: &[u8]) -> String {
+fn sha256_hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -8,18 +8,18 @@
 use std::io;
 
 /// Port that appends a byte to the status file on the host (`isa-debugcon`).
-pub(super) const SAY: u16 = 0xe9;
+pub(super) const DEBUGCON_PORT: u16 = 0xe9;
 
 /// Port that stops the VM at the writing instruction (`pvpanic`).
-const STOP: u16 = 0x505;
+const PVPANIC_PORT: u16 = 0x505;
 
 /// Selector port of `fw_cfg`, through which QEMU passes files to the guest.
 #[cfg(target_arch = "x86_64")]
-const CHOOSE: u16 = 0x510;
-const READ: u16 = 0x511;
+const FW_CFG_SELECTOR: u16 = 0x510;
+const FW_CFG_DATA: u16 = 0x511;
 
 /// Selector key of the `fw_cfg` file directory.
-const LIST: u16 = 0x19;
+const FW_CFG_FILE_DIR: u16 = 0x19;
 
 /// Grants this thread access to the I/O ports.
 ///
@@ -27,7 +27,7 @@ const LIST: u16 = 0x19;
 /// If the caller is not root or the CPU is not x86-64.
 #[cfg(target_arch = "x86_64")]
 pub(super) fn open() -> io::Result<()> {
-    for (first, count) in [(SAY, 1), (STOP, 1), (CHOOSE, 2)] {
+    for (first, count) in [(DEBUGCON_PORT, 1), (PVPANIC_PORT, 1), (FW_CFG_SELECTOR, 2)] {
         // SAFETY: `ioperm` changes only this thread's I/O permissions and touches no memory.
         if unsafe { libc::ioperm(first.into(), count, 1) } != 0 {
             return Err(io::Error::last_os_error());
@@ -64,7 +64,7 @@ fn read(port: u16) -> u8 {
 fn choose(file: u16) {
     // SAFETY: as in `write`; the selector port takes a 16-bit value.
     unsafe {
-        std::arch::asm!("out dx, ax", in("dx") CHOOSE, in("ax") file, options(nomem, nostack, preserves_flags));
+        std::arch::asm!("out dx, ax", in("dx") FW_CFG_SELECTOR, in("ax") file, options(nomem, nostack, preserves_flags));
     }
 }
 
@@ -79,62 +79,63 @@ fn read(_port: u16) -> u8 {
 fn choose(_file: u16) {}
 
 /// Sends a status line to the host.
-pub(super) fn say(line: &str) {
-    line.bytes().chain([b'\n']).for_each(|byte| write(SAY, byte));
+pub(super) fn send_status(line: &str) {
+    line.bytes().chain([b'\n']).for_each(|byte| write(DEBUGCON_PORT, byte));
 }
 
 /// Stops the VM. Execution continues only after a snapshot has been loaded.
-pub(super) fn stop() {
-    write(STOP, 1);
+pub(super) fn stop_vm() {
+    write(PVPANIC_PORT, 1);
 }
 
 /// Reads a `fw_cfg` file given to the current QEMU process, even after a snapshot was loaded.
-pub(super) fn file(name: &str) -> Option<Vec<u8>> {
-    let number = |bytes: usize| (0..bytes).fold(0u32, |sum, _| sum << 8 | u32::from(read(READ)));
-    choose(LIST);
+pub(super) fn read_fw_cfg_file(name: &str) -> Option<Vec<u8>> {
+    let read_be =
+        |bytes: usize| (0..bytes).fold(0u32, |sum, _| sum << 8 | u32::from(read(FW_CFG_DATA)));
+    choose(FW_CFG_FILE_DIR);
     let mut found = None;
-    for _ in 0..number(4) {
-        let (size, key, _) = (number(4), number(2), number(2));
-        let text: Vec<u8> = (0..56).map(|_| read(READ)).collect();
+    for _ in 0..read_be(4) {
+        let (size, key, _) = (read_be(4), read_be(2), read_be(2));
+        let text: Vec<u8> = (0..56).map(|_| read(FW_CFG_DATA)).collect();
         if text.split(|byte| *byte == 0).next() == Some(name.as_bytes()) {
             found = Some((size, key));
         }
     }
     let (size, key) = found?;
     choose(u16::try_from(key).ok()?);
-    Some((0..size).map(|_| read(READ)).collect())
+    Some((0..size).map(|_| read(FW_CFG_DATA)).collect())
 }
 
 /// Reseeds the kernel's random number generator, so that each seed gives a different run.
 ///
 /// # Errors
 /// If an ioctl on /dev/urandom fails.
-pub(super) fn mix(seed: u64) -> io::Result<()> {
+pub(super) fn reseed_kernel_rng(seed: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
     /// `struct rand_pool_info` of linux/random.h, with room for 64 bytes.
     #[repr(C)]
-    struct Entropy {
+    struct RandPoolInfo {
         bits: libc::c_int,
         bytes: libc::c_int,
         data: [u8; 64],
     }
-    const ADD: libc::c_ulong = 0x4008_5203;
-    const RESEED: libc::c_ulong = 0x5207;
+    const RNDADDENTROPY: libc::c_ulong = 0x4008_5203;
+    const RNDRESEEDCRNG: libc::c_ulong = 0x5207;
     let file = std::fs::OpenOptions::new().read(true).write(true).open("/dev/urandom")?;
-    let mut entropy = Entropy { bits: 512, bytes: 64, data: [0; 64] };
+    let mut entropy = RandPoolInfo { bits: 512, bytes: 64, data: [0; 64] };
     entropy.data[..8].copy_from_slice(&seed.to_le_bytes());
     // SAFETY: the structure is the one that this request reads, and it outlives the call.
-    let added = unsafe { libc::ioctl(file.as_raw_fd(), ADD as _, &raw const entropy) };
+    let added = unsafe { libc::ioctl(file.as_raw_fd(), RNDADDENTROPY as _, &raw const entropy) };
     // SAFETY: this request takes no argument.
-    let mixed = unsafe { libc::ioctl(file.as_raw_fd(), RESEED as _) };
-    if added == 0 && mixed == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let reseeded = unsafe { libc::ioctl(file.as_raw_fd(), RNDRESEEDCRNG as _) };
+    if added == 0 && reseeded == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Loads a kernel module. A module that is already loaded counts as success.
 ///
 /// # Errors
 /// If `finit_module` fails.
-pub(super) fn load(module: &std::fs::File) -> io::Result<()> {
+pub(super) fn load_kernel_module(module: &std::fs::File) -> io::Result<()> {
     use std::os::fd::AsRawFd;
     // SAFETY: the descriptor stays open during the call, and the parameters are an empty C string.
     let done =

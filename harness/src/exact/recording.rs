@@ -12,23 +12,23 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 use tar::Archive;
 
-use super::guest::{Orders, SAID};
-use super::hash;
-use super::saved::About;
+use super::guest::{GuestJob, OUTPUT_FILE};
+use super::sha256_hex;
+use super::snapshot::VmSnapshotInfo;
 use crate::exit::usage;
-use crate::results::{RunFolder, stored};
+use crate::results::{RunDirectory, versioned_json};
 
 /// Name of the format version field in `recording.json`.
-const FORMAT: &str = "squall_exact";
+const FORMAT_FIELD: &str = "squall_exact";
 
-const ABOUT: &str = "recording.json";
-const LOG: &str = "log.gz";
+const RECORDING_FILE: &str = "recording.json";
+const LOG_FILE: &str = "log.gz";
 
 /// Metadata of a run that was recorded with `--exact`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Recording {
-    pub(crate) machine: About,
-    pub(crate) orders: Orders,
+pub(crate) struct ExactRecording {
+    pub(crate) machine: VmSnapshotInfo,
+    pub(crate) orders: GuestJob,
     /// Number of the alternative continuation; 0 for a run recorded from the start.
     #[serde(default)]
     pub(crate) branch: u32,
@@ -38,20 +38,20 @@ pub(crate) struct Recording {
     pub(crate) files: BTreeMap<String, String>,
 }
 
-impl Recording {
+impl ExactRecording {
     /// Loads the recording in `run_dir`, or returns `None` if the run was not recorded.
     ///
     /// # Errors
     /// A usage error if the recording cannot be read.
-    pub(crate) fn of(folder: &RunFolder) -> Result<Option<Recording>> {
-        let path = folder.exact().join(ABOUT);
-        stored::read(&path, FORMAT)
+    pub(crate) fn load(run_dir: &RunDirectory) -> Result<Option<ExactRecording>> {
+        let path = run_dir.recording_dir().join(RECORDING_FILE);
+        versioned_json::read(&path, FORMAT_FIELD)
             .map_err(|error| usage(format!("{}: {error}", path.display()), "record the run again"))
     }
 
     /// Returns a one-line summary: QEMU version, kernel, seed and duration in VM time.
     pub(crate) fn describe(&self) -> String {
-        let About { qemu, kernel, .. } = &self.machine;
+        let VmSnapshotInfo { qemu, kernel, .. } = &self.machine;
         format!(
             "recorded with QEMU {qemu}, Linux {kernel} and seed {}; {:.1} s of VM time",
             self.orders.seed,
@@ -60,20 +60,21 @@ impl Recording {
     }
 
     /// Compresses the replay log in `dir` and writes this metadata next to it.
-    pub(super) fn keep(&self, folder: &Path) -> Result<()> {
-        let plain = folder.join("log");
+    pub(super) fn save(&self, dir: &Path) -> Result<()> {
+        let uncompressed = dir.join("log");
         let pack = || -> io::Result<()> {
-            let mut packed = GzEncoder::new(File::create(folder.join(LOG))?, Compression::fast());
-            io::copy(&mut File::open(&plain)?, &mut packed)?;
+            let mut packed = GzEncoder::new(File::create(dir.join(LOG_FILE))?, Compression::fast());
+            io::copy(&mut File::open(&uncompressed)?, &mut packed)?;
             packed.finish()?;
-            fs::remove_file(&plain)
+            fs::remove_file(&uncompressed)
         };
         pack().context("cannot compress the replay log")?;
-        stored::write(&folder.join(ABOUT), FORMAT, self).context("cannot write the recording")
+        versioned_json::write(&dir.join(RECORDING_FILE), FORMAT_FIELD, self)
+            .context("cannot write the recording")
     }
 
     /// Checks that the QEMU version and the snapshot match those of the recording.
-    pub(super) fn fits(&self, qemu: &str, machine: &About) -> Result<()> {
+    pub(super) fn check_compatible(&self, qemu: &str, snapshot: &VmSnapshotInfo) -> Result<()> {
         if qemu != self.machine.qemu {
             return Err(usage(
                 format!(
@@ -84,11 +85,11 @@ impl Recording {
                 "install the QEMU version that recorded the run, or replay without `--exact`",
             ));
         }
-        if *machine != self.machine {
+        if *snapshot != self.machine {
             return Err(usage(
                 format!(
                     "the VM snapshot {} differs from the snapshot that this run was recorded with",
-                    machine.name
+                    snapshot.name
                 ),
                 "replay the run without `--exact`",
             ));
@@ -97,19 +98,19 @@ impl Recording {
     }
 
     /// Returns the names of the files that differ from the recording, or exist on one side only.
-    pub(super) fn other(&self, files: &BTreeMap<String, String>) -> Vec<String> {
+    pub(super) fn differing_files(&self, files: &BTreeMap<String, String>) -> Vec<String> {
         let names = self.files.keys().chain(files.keys());
-        let mut other: Vec<String> =
+        let mut differing: Vec<String> =
             names.filter(|name| self.files.get(*name) != files.get(*name)).cloned().collect();
-        other.sort();
-        other.dedup();
-        other
+        differing.sort();
+        differing.dedup();
+        differing
     }
 }
 
 /// Decompresses the replay log in `dir` into the file `to`.
-pub(super) fn unpack_log(folder: &Path, to: &Path) -> Result<()> {
-    let from = folder.join(LOG);
+pub(super) fn unpack_log(dir: &Path, to: &Path) -> Result<()> {
+    let from = dir.join(LOG_FILE);
     let unpack = || io::copy(&mut GzDecoder::new(File::open(&from)?), &mut File::create(to)?);
     match unpack() {
         Ok(_) => Ok(()),
@@ -124,19 +125,19 @@ pub(super) fn unpack_log(folder: &Path, to: &Path) -> Result<()> {
 }
 
 /// Returns the SHA-256 of each file in a result archive.
-pub(super) fn files_of(left: &[u8]) -> Result<BTreeMap<String, String>> {
+pub(super) fn hash_result_files(results: &[u8]) -> Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
-    each(left, &mut |name, bytes| {
-        files.insert(name.display().to_string(), hash(bytes));
+    for_each_result_file(results, &mut |name, bytes| {
+        files.insert(name.display().to_string(), sha256_hex(bytes));
         Ok(())
     })?;
     Ok(files)
 }
 
 /// Returns the path and content of each file in a result archive.
-pub(super) fn list(left: &[u8]) -> Result<Vec<(PathBuf, Vec<u8>)>> {
+pub(super) fn read_result_files(results: &[u8]) -> Result<Vec<(PathBuf, Vec<u8>)>> {
     let mut files = Vec::new();
-    each(left, &mut |name, bytes| {
+    for_each_result_file(results, &mut |name, bytes| {
         files.push((name.to_owned(), bytes.to_vec()));
         Ok(())
     })?;
@@ -144,39 +145,42 @@ pub(super) fn list(left: &[u8]) -> Result<Vec<(PathBuf, Vec<u8>)>> {
 }
 
 /// Extracts a result archive into the run directory.
-pub(super) fn unpack(left: &[u8], folder: &Path) -> Result<()> {
-    each(left, &mut |name, bytes| {
+pub(super) fn extract_results(results: &[u8], run_dir: &Path) -> Result<()> {
+    for_each_result_file(results, &mut |name, bytes| {
         let path = match name.strip_prefix("run") {
-            Ok(below) => folder.join(below),
-            Err(_) => folder.join(crate::results::EXACT).join(name),
+            Ok(relative) => run_dir.join(relative),
+            Err(_) => run_dir.join(crate::results::EXACT).join(name),
         };
-        let parent = path.parent().unwrap_or(folder);
+        let parent = path.parent().unwrap_or(run_dir);
         fs::create_dir_all(parent)
             .with_context(|| format!("cannot create {}", parent.display()))?;
         fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))
     })
 }
 
-fn each(left: &[u8], take: &mut dyn FnMut(&Path, &[u8]) -> Result<()>) -> Result<()> {
-    let mut archive = Archive::new(left);
+fn for_each_result_file(
+    results: &[u8],
+    visit: &mut dyn FnMut(&Path, &[u8]) -> Result<()>,
+) -> Result<()> {
+    let mut archive = Archive::new(results);
     for entry in archive.entries().context("cannot read the run's result files")? {
         let mut entry = entry.context("cannot read the run's result files")?;
         let name: PathBuf =
             entry.path().context("cannot read the name of a result file")?.into_owned();
         // The archive is untrusted, because programs under test also write to the run directory.
-        let is_plain = name.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_safe_path = name.components().all(|part| matches!(part, Component::Normal(_)));
         let kind = entry.header().entry_type();
-        if !is_plain || !(kind.is_file() || kind.is_gnu_sparse()) {
+        if !is_safe_path || !(kind.is_file() || kind.is_gnu_sparse()) {
             continue;
         }
         let mut bytes = Vec::new();
         entry.read_to_end(&mut bytes).context("cannot read the run's result files")?;
-        take(&name, &bytes)?;
+        visit(&name, &bytes)?;
     }
     Ok(())
 }
 
 /// Returns the stdout and stderr of the run inside the VM.
-pub(crate) fn said(folder: &RunFolder) -> String {
-    fs::read_to_string(folder.exact().join(SAID)).unwrap_or_default()
+pub(crate) fn guest_output(run_dir: &RunDirectory) -> String {
+    fs::read_to_string(run_dir.recording_dir().join(OUTPUT_FILE)).unwrap_or_default()
 }

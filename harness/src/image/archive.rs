@@ -9,73 +9,78 @@ use anyhow::{Context, Result, bail};
 use tar::EntryType;
 
 /// Size limit for a manifest or an image configuration.
-const TEXT_BYTES_MAX: u64 = 4 << 20;
+const METADATA_BYTES_MAX: u64 = 4 << 20;
 /// Maximum number of archive entries; a saved image has only one or two per layer.
 const ENTRIES_MAX: usize = 10_000;
 
 const UNREADABLE: &str = "the file is not a tar archive in the format of `docker save`";
 
 /// A saved container image, from which blobs are read by name.
-pub(super) enum Archive {
+pub(super) enum ImageArchive {
     /// A directory in the OCI image layout.
-    Folder(PathBuf),
+    Dir(PathBuf),
     /// The output of `docker save`, or a tar archive of an OCI directory.
-    Tar { path: PathBuf, places: HashMap<String, Place> },
+    Tar { path: PathBuf, blobs: HashMap<String, BlobLocation> },
 }
 
 /// Location of a blob within a tar archive.
-pub(super) enum Place {
+pub(super) enum BlobLocation {
     Bytes {
-        from: u64,
+        offset: u64,
         length: u64,
     },
     /// Link to another blob. Old archives store identical layers once and link to them.
     Link(String),
 }
 
-impl Archive {
+impl ImageArchive {
     /// Opens an OCI directory, or indexes the entries of a tar archive.
     ///
     /// # Errors
     /// If the archive cannot be read.
-    pub(super) fn open(path: &Path) -> Result<Archive> {
+    pub(super) fn open(path: &Path) -> Result<ImageArchive> {
         if path.is_dir() {
-            return Ok(Archive::Folder(path.to_owned()));
+            return Ok(ImageArchive::Dir(path.to_owned()));
         }
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         let mut archive = tar::Archive::new(BufReader::new(file));
-        let mut places = HashMap::new();
+        let mut blobs = HashMap::new();
         for entry in archive.entries_with_seek().context(UNREADABLE)? {
             let entry = entry.context(UNREADABLE)?;
-            let name = plain(&entry.path().context("cannot read a file name in the archive")?);
-            let place = match entry.header().entry_type() {
+            let name =
+                normalize_path(&entry.path().context("cannot read a file name in the archive")?);
+            let location = match entry.header().entry_type() {
                 EntryType::Regular | EntryType::Continuous => {
-                    Place::Bytes { from: entry.raw_file_position(), length: entry.size() }
+                    BlobLocation::Bytes { offset: entry.raw_file_position(), length: entry.size() }
                 }
                 EntryType::Symlink | EntryType::Link => {
                     let target = entry.link_name().context("cannot read a link in the archive")?;
                     let target = target.unwrap_or_default();
-                    let beside = Path::new(&name).parent().unwrap_or(Path::new(""));
-                    let is_link = entry.header().entry_type() == EntryType::Symlink;
-                    Place::Link(plain(&if is_link { beside.join(target) } else { target.into() }))
+                    let parent = Path::new(&name).parent().unwrap_or(Path::new(""));
+                    let is_symlink = entry.header().entry_type() == EntryType::Symlink;
+                    BlobLocation::Link(normalize_path(&if is_symlink {
+                        parent.join(target)
+                    } else {
+                        target.into()
+                    }))
                 }
                 _ => continue,
             };
-            places.insert(name, place);
-            if places.len() > ENTRIES_MAX {
+            blobs.insert(name, location);
+            if blobs.len() > ENTRIES_MAX {
                 bail!(
                     "the archive contains more than {ENTRIES_MAX} files, so it is not a saved \
                      image"
                 );
             }
         }
-        Ok(Archive::Tar { path: path.to_owned(), places })
+        Ok(ImageArchive::Tar { path: path.to_owned(), blobs })
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(super) fn has_blob(&self, name: &str) -> bool {
         match self {
-            Archive::Folder(folder) => folder.join(plain(Path::new(name))).is_file(),
-            Archive::Tar { places, .. } => places.contains_key(name),
+            ImageArchive::Dir(dir) => dir.join(normalize_path(Path::new(name))).is_file(),
+            ImageArchive::Tar { blobs, .. } => blobs.contains_key(name),
         }
     }
 
@@ -83,28 +88,28 @@ impl Archive {
     ///
     /// # Errors
     /// If the blob is missing or cannot be read.
-    pub(super) fn blob(&self, name: &str) -> Result<(Take<BufReader<File>>, u64)> {
+    pub(super) fn open_blob(&self, name: &str) -> Result<(Take<BufReader<File>>, u64)> {
         let (file, length) = match self {
-            Archive::Folder(folder) => {
-                let path = folder.join(plain(Path::new(name)));
+            ImageArchive::Dir(dir) => {
+                let path = dir.join(normalize_path(Path::new(name)));
                 let file =
                     File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
                 let length =
                     file.metadata().context("cannot read the size of a file in the image")?.len();
                 (file, length)
             }
-            Archive::Tar { path, places } => {
-                let mut place = places.get(name);
+            ImageArchive::Tar { path, blobs } => {
+                let mut location = blobs.get(name);
                 // Follow a bounded chain of links.
                 for _ in 0..8 {
-                    let Some(Place::Link(target)) = place else { break };
-                    place = places.get(target);
+                    let Some(BlobLocation::Link(target)) = location else { break };
+                    location = blobs.get(target);
                 }
-                let Some(Place::Bytes { from, length }) = place else {
+                let Some(BlobLocation::Bytes { offset, length }) = location else {
                     bail!("the archive does not contain `{name}`");
                 };
                 let mut file = File::open(path).context("cannot reopen the archive")?;
-                file.seek(SeekFrom::Start(*from)).context("cannot seek in the archive")?;
+                file.seek(SeekFrom::Start(*offset)).context("cannot seek in the archive")?;
                 (file, *length)
             }
         };
@@ -115,9 +120,9 @@ impl Archive {
     ///
     /// # Errors
     /// Those of [`ImageArchive::open_blob`], and if the blob is too large.
-    pub(super) fn text(&self, name: &str) -> Result<Vec<u8>> {
-        let (mut blob, length) = self.blob(name)?;
-        if length > TEXT_BYTES_MAX {
+    pub(super) fn read_small_blob(&self, name: &str) -> Result<Vec<u8>> {
+        let (mut blob, length) = self.open_blob(name)?;
+        if length > METADATA_BYTES_MAX {
             bail!("`{name}` is too large for a manifest ({length} bytes)");
         }
         let mut text = Vec::new();
@@ -127,7 +132,7 @@ impl Archive {
 }
 
 /// Returns `path` as a relative path with `.` and `..` resolved; it never escapes the root.
-fn plain(path: &Path) -> String {
+fn normalize_path(path: &Path) -> String {
     let mut names: Vec<String> = Vec::new();
     for component in path.components() {
         match component {

@@ -25,48 +25,48 @@ use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_NOW, flock, futimen
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use super::Unpacked;
-use super::layer::Room;
-pub(crate) use super::layer::TooLarge;
-pub(crate) use super::manifest::hex;
-use super::{Image, has_other_users};
+pub(crate) use super::CachedImage;
+pub(crate) use super::layer::ImageTooLarge;
+use super::layer::UnpackQuota;
+pub(crate) use super::manifest::to_hex;
+use super::{ImageInfo, has_other_users};
 use crate::codec;
 use crate::exit::usage;
 
 /// Name of the subdirectory of a cache entry that holds the root file system.
-pub(crate) const ROOT: &str = "root";
-const IMAGE: &str = "image.json";
+pub(crate) const ROOTFS_DIR: &str = "root";
+const METADATA_FILE: &str = "image.json";
 
 /// Environment variables that set the cache's location and size limit.
-const FOLDER_VARIABLE: &str = "SQUALL_CACHE";
+const DIR_VARIABLE: &str = "SQUALL_CACHE";
 const SIZE_VARIABLE: &str = "SQUALL_CACHE_GB";
-const USUAL_GB: u64 = 10;
+const DEFAULT_SIZE_GB: u64 = 10;
 const GB: u64 = 1_000_000_000;
 
 /// Locks on the cache entries that this process uses, held until it exits.
 static IN_USE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// The current user's cache of images or releases.
-pub(crate) struct Cache {
-    folder: PathBuf,
+pub(crate) struct ArtifactCache {
+    dir: PathBuf,
     bytes_max: u64,
     /// True if entries are created at their final path and synced, so that they survive a reboot.
     in_place: bool,
 }
 
-impl Cache {
+impl ArtifactCache {
     /// Opens the cache subdirectory `category`, creating it if necessary.
     ///
     /// # Errors
     /// A usage error if the directory is unusable or the size limit is invalid.
-    pub(crate) fn open(things: &str) -> Result<Cache> {
+    pub(crate) fn open(category: &str) -> Result<ArtifactCache> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         let home = || Some(PathBuf::from(variable("HOME")?).join(".cache"));
-        let usual = || variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(home);
-        let own = || usual().unwrap_or_else(std::env::temp_dir).join("squall");
-        let folder = variable(FOLDER_VARIABLE).map_or_else(own, PathBuf::from).join(things);
+        let cache_home = || variable("XDG_CACHE_HOME").map(PathBuf::from).or_else(home);
+        let default_dir = || cache_home().unwrap_or_else(std::env::temp_dir).join("squall");
+        let dir = variable(DIR_VARIABLE).map_or_else(default_dir, PathBuf::from).join(category);
         let size = match variable(SIZE_VARIABLE) {
-            None => Some(USUAL_GB),
+            None => Some(DEFAULT_SIZE_GB),
             Some(text) => text.to_str().and_then(|text| text.parse().ok()).filter(|size| *size > 0),
         };
         let size = size.ok_or_else(|| {
@@ -75,28 +75,28 @@ impl Cache {
                 "the value is in gigabytes, for example `20` for 20 GB",
             )
         })?;
-        let made = fs::create_dir_all(&folder).and_then(|()| folder.canonicalize());
-        let folder = made.map_err(|error| {
+        let made = fs::create_dir_all(&dir).and_then(|()| dir.canonicalize());
+        let dir = made.map_err(|error| {
             usage(
-                format!("cannot use the cache directory {}: {error}", folder.display()),
-                format!("choose another directory with {FOLDER_VARIABLE}=DIR"),
+                format!("cannot use the cache directory {}: {error}", dir.display()),
+                format!("choose another directory with {DIR_VARIABLE}=DIR"),
             )
         })?;
-        Ok(Cache::of(folder, size.saturating_mul(GB)))
+        Ok(ArtifactCache::new(dir, size.saturating_mul(GB)))
     }
 
-    pub(super) fn of(folder: PathBuf, bytes_max: u64) -> Cache {
-        Cache { folder, bytes_max, in_place: false }
+    pub(super) fn new(dir: PathBuf, bytes_max: u64) -> ArtifactCache {
+        ArtifactCache { dir, bytes_max, in_place: false }
     }
 
     /// Makes the cache create entries at their final path, for files that embed their own path.
-    pub(crate) fn in_place(self) -> Cache {
-        Cache { in_place: true, ..self }
+    pub(crate) fn in_place(self) -> ArtifactCache {
+        ArtifactCache { in_place: true, ..self }
     }
 
     /// Returns true if `file` is inside the cache directory.
-    pub(crate) fn holds(&self, file: &Path) -> bool {
-        file.starts_with(&self.folder)
+    pub(crate) fn contains_path(&self, file: &Path) -> bool {
+        file.starts_with(&self.dir)
     }
 
     /// Returns the entry for `key`. On a miss, calls `populate` with a directory to fill and a size
@@ -104,86 +104,91 @@ impl Cache {
     ///
     /// # Errors
     /// If `populate` fails or the cache is unusable.
-    pub(crate) fn image(
+    pub(crate) fn get_or_create(
         &self,
         key: &str,
         expected_bytes: u64,
-        make: impl FnOnce(&Path, &mut Room) -> Result<Image>,
-    ) -> Result<Unpacked> {
-        let folder = self.folder.join(key);
-        let lock = self.lock(key, FlockOperation::LockShared)?.context("cannot lock the cache")?;
-        if let Some(unpacked) = Unpacked::at(&folder) {
-            return Ok(keep(lock, unpacked));
+        populate: impl FnOnce(&Path, &mut UnpackQuota) -> Result<ImageInfo>,
+    ) -> Result<CachedImage> {
+        let dir = self.dir.join(key);
+        let lock =
+            self.lock_entry(key, FlockOperation::LockShared)?.context("cannot lock the cache")?;
+        if let Some(unpacked) = CachedImage::from_dir(&dir) {
+            return Ok(pin_entry(lock, unpacked));
         }
         drop(lock);
-        let lock =
-            self.lock(key, FlockOperation::LockExclusive)?.context("cannot lock the cache")?;
+        let lock = self
+            .lock_entry(key, FlockOperation::LockExclusive)?
+            .context("cannot lock the cache")?;
         // Another process may have created the entry in the meantime.
-        if Unpacked::at(&folder).is_none() {
+        if CachedImage::from_dir(&dir).is_none() {
             // Evict nothing for an entry that may be too large for the cache anyway.
-            self.make_room(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
-            self.fill(key, make).map_err(|error| self.explain(error))?;
+            self.evict_to_fit(if expected_bytes > self.bytes_max { 0 } else { expected_bytes })?;
+            self.create_entry(key, populate).map_err(|error| self.add_space_hint(error))?;
         }
         flock(&lock, FlockOperation::LockShared)
             .context("cannot take a shared lock on the cached image")?;
-        let unpacked = Unpacked::at(&folder).context("cannot find the unpacked image")?;
-        let unpacked = keep(lock, unpacked);
-        self.make_room(0)?;
+        let unpacked = CachedImage::from_dir(&dir).context("cannot find the unpacked image")?;
+        let unpacked = pin_entry(lock, unpacked);
+        self.evict_to_fit(0)?;
         Ok(unpacked)
     }
 
-    fn fill(&self, key: &str, make: impl FnOnce(&Path, &mut Room) -> Result<Image>) -> Result<()> {
-        let place = self.folder.join(key);
-        let new =
-            if self.in_place { place.clone() } else { self.folder.join(format!("{key}.new")) };
-        remove(&new)?;
+    fn create_entry(
+        &self,
+        key: &str,
+        populate: impl FnOnce(&Path, &mut UnpackQuota) -> Result<ImageInfo>,
+    ) -> Result<()> {
+        let final_dir = self.dir.join(key);
+        let build_dir =
+            if self.in_place { final_dir.clone() } else { self.dir.join(format!("{key}.new")) };
+        remove_dir_if_exists(&build_dir)?;
         // Remove a stale entry from an earlier boot.
-        remove(&place)?;
-        fs::create_dir_all(new.join(ROOT)).context("cannot create a directory for the image")?;
+        remove_dir_if_exists(&final_dir)?;
+        fs::create_dir_all(build_dir.join(ROOTFS_DIR))
+            .context("cannot create a directory for the image")?;
         if !self.in_place {
             // Keep other users out, since the image may contain set-user-ID root programs.
-            let own = fs::Permissions::from_mode(0o700);
-            fs::set_permissions(&new, own)
+            let owner_only = fs::Permissions::from_mode(0o700);
+            fs::set_permissions(&build_dir, owner_only)
                 .context("cannot restrict the permissions of the image directory")?;
         }
-        let made = make(&new, &mut Room::of(self.bytes_max)).and_then(|image| {
+        let made = populate(&build_dir, &mut UnpackQuota::new(self.bytes_max)).and_then(|image| {
             if self.in_place {
-                let kept = Kept { boot: String::new(), has_owners: true, image };
-                return complete(&new, &kept);
+                let metadata = CacheEntryMetadata { boot: String::new(), has_owners: true, image };
+                return mark_complete(&build_dir, &metadata);
             }
-            let kept = Kept { boot: boot(), has_owners: has_other_users(), image };
-            fs::write(new.join(IMAGE), codec::pretty(&kept))
+            let metadata =
+                CacheEntryMetadata { boot: boot_id(), has_owners: has_other_users(), image };
+            fs::write(build_dir.join(METADATA_FILE), codec::to_pretty_json(&metadata))
                 .context("cannot write the image's metadata")?;
-            fs::rename(&new, &place).context("cannot move the unpacked image into place")
+            fs::rename(&build_dir, &final_dir).context("cannot move the unpacked image into place")
         });
         if made.is_err() {
-            remove(&new)?;
-            remove_lock(&self.folder.join(format!("{key}.lock")))?;
+            remove_dir_if_exists(&build_dir)?;
+            remove_lock(&self.dir.join(format!("{key}.lock")))?;
         }
         made
     }
 
     /// Turns an error from a full disk or a full cache into a usage error with a hint.
-    fn explain(&self, error: anyhow::Error) -> anyhow::Error {
+    fn add_space_hint(&self, error: anyhow::Error) -> anyhow::Error {
         let is_full = |cause: &(dyn std::error::Error + 'static)| {
             let errno = cause.downcast_ref::<Errno>().copied();
             let io = cause.downcast_ref::<std::io::Error>().and_then(Errno::from_io_error);
             matches!(errno.or(io), Some(Errno::NOSPC | Errno::DQUOT))
         };
-        if error.is::<TooLarge>() {
+        if error.is::<ImageTooLarge>() {
             let (size, next) = (self.bytes_max / GB, 2 * self.bytes_max / GB);
             let message = format!("the unpacked files exceed the cache size limit of {size} GB");
             return usage(message, format!("raise the limit with {SIZE_VARIABLE}={next}"));
         }
         if error.chain().any(is_full) {
             return usage(
-                format!(
-                    "the disk that holds the cache directory {} is full",
-                    self.folder.display()
-                ),
+                format!("the disk that holds the cache directory {} is full", self.dir.display()),
                 format!(
                     "free some space on that disk, or choose another directory with \
-                     {FOLDER_VARIABLE}=DIR"
+                     {DIR_VARIABLE}=DIR"
                 ),
             );
         }
@@ -191,12 +196,12 @@ impl Cache {
     }
 
     /// Locks the entry `key`. Returns `None` if `operation` is non-blocking and the lock is taken.
-    fn lock(&self, key: &str, how: FlockOperation) -> Result<Option<File>> {
-        let path = self.folder.join(format!("{key}.lock"));
+    fn lock_entry(&self, key: &str, operation: FlockOperation) -> Result<Option<File>> {
+        let path = self.dir.join(format!("{key}.lock"));
         loop {
             let open = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
             let file = open.with_context(|| format!("cannot open {}", path.display()))?;
-            match flock(&file, how) {
+            match flock(&file, operation) {
                 Err(Errno::WOULDBLOCK) => return Ok(None),
                 Err(Errno::INTR) => continue,
                 locked => locked.context("cannot lock a cached image")?,
@@ -212,9 +217,9 @@ impl Cache {
 
     /// Evicts unused entries, least recently used first, until `bytes` more fit. Also removes the
     /// leftovers of killed processes.
-    fn make_room(&self, bytes: u64) -> Result<()> {
+    fn evict_to_fit(&self, bytes: u64) -> Result<()> {
         let mut images = Vec::new();
-        for entry in fs::read_dir(&self.folder).context("cannot read the cache directory")? {
+        for entry in fs::read_dir(&self.dir).context("cannot read the cache directory")? {
             let path = entry.context("cannot read the cache directory")?.path();
             let key = path.file_stem().and_then(OsStr::to_str).unwrap_or_default().to_owned();
             // Skip files of other programs: every entry of Squall's has a lock file.
@@ -224,49 +229,49 @@ impl Cache {
             match path.extension().and_then(OsStr::to_str) {
                 Some("new") => {
                     if let Some(_lock) =
-                        self.lock(&key, FlockOperation::NonBlockingLockExclusive)?
+                        self.lock_entry(&key, FlockOperation::NonBlockingLockExclusive)?
                     {
-                        remove(&path)?;
+                        remove_dir_if_exists(&path)?;
                     }
                 }
                 // An incomplete entry whose lock is free was left by a killed process.
-                None if self.in_place && stored(&path).is_none() => {
+                None if self.in_place && read_metadata(&path).is_none() => {
                     if let Some(_lock) =
-                        self.lock(&key, FlockOperation::NonBlockingLockExclusive)?
+                        self.lock_entry(&key, FlockOperation::NonBlockingLockExclusive)?
                     {
-                        remove(&path)?;
+                        remove_dir_if_exists(&path)?;
                     }
                 }
                 None => {
                     let used = fs::metadata(path.with_extension("lock"))
                         .and_then(|lock| lock.modified())
                         .unwrap_or(SystemTime::UNIX_EPOCH);
-                    let bytes = stored(&path).map_or(0, |kept| kept.image.bytes);
+                    let bytes = read_metadata(&path).map_or(0, |metadata| metadata.image.bytes);
                     images.push((used, key, bytes));
                 }
                 Some(_) => {}
             }
         }
         images.sort();
-        let mut held: u64 = images.iter().map(|(_, _, bytes)| bytes).sum();
-        let free = rustix::fs::statvfs(&self.folder)
+        let mut total_bytes: u64 = images.iter().map(|(_, _, bytes)| bytes).sum();
+        let free = rustix::fs::statvfs(&self.dir)
             .context("cannot determine the free space for the cache")?;
         let mut free = free.f_bavail.saturating_mul(free.f_frsize);
         for (_, key, size) in images {
-            if held.saturating_add(bytes) <= self.bytes_max && free >= bytes {
+            if total_bytes.saturating_add(bytes) <= self.bytes_max && free >= bytes {
                 break;
             }
-            let lock = self.lock(&key, FlockOperation::NonBlockingLockExclusive)?;
+            let lock = self.lock_entry(&key, FlockOperation::NonBlockingLockExclusive)?;
             if let Some(_lock) = lock {
                 // Rename first, so that an interrupted removal leaves a directory that others clean
                 // up.
-                let gone = self.folder.join(format!("{key}.new"));
-                remove(&gone)?;
-                fs::rename(self.folder.join(&key), &gone)
+                let doomed = self.dir.join(format!("{key}.new"));
+                remove_dir_if_exists(&doomed)?;
+                fs::rename(self.dir.join(&key), &doomed)
                     .context("cannot evict an image from the cache")?;
-                remove(&gone)?;
-                remove_lock(&self.folder.join(format!("{key}.lock")))?;
-                (held, free) = (held - size, free.saturating_add(size));
+                remove_dir_if_exists(&doomed)?;
+                remove_lock(&self.dir.join(format!("{key}.lock")))?;
+                (total_bytes, free) = (total_bytes - size, free.saturating_add(size));
             }
         }
         Ok(())
@@ -274,7 +279,7 @@ impl Cache {
 }
 
 /// Updates the entry's last-use time and holds its lock until this process exits.
-fn keep(lock: File, unpacked: Unpacked) -> Unpacked {
+fn pin_entry(lock: File, unpacked: CachedImage) -> CachedImage {
     // Ignore errors: the entry would only be evicted sooner.
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
     let _ = futimens(&lock, &Timestamps { last_access: now, last_modification: now });
@@ -284,47 +289,52 @@ fn keep(lock: File, unpacked: Unpacked) -> Unpacked {
 
 /// Content of a cache entry's `image.json`.
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct CacheEntryMetadata {
     /// Boot ID at the time of unpacking, or empty if the files were synced to disk. Unsynced files
     /// are not trusted after a reboot, as a power failure may have lost their data.
     boot: String,
     /// True if the files have the owners that the image specifies.
     has_owners: bool,
-    image: Image,
+    image: ImageInfo,
 }
 
 /// Returns the image in a cache entry, unless the entry is incomplete, stale or lacks needed
 /// owners.
-pub(super) fn read(folder: &Path) -> Option<Image> {
-    let lasts = |kept: &Kept| kept.boot.is_empty() || kept.boot == boot();
-    let fits = |kept: &Kept| lasts(kept) && (kept.has_owners || !has_other_users());
-    stored(folder).filter(fits).map(|kept| kept.image)
+pub(super) fn read_usable_entry(dir: &Path) -> Option<ImageInfo> {
+    let is_current =
+        |metadata: &CacheEntryMetadata| metadata.boot.is_empty() || metadata.boot == boot_id();
+    let is_usable = |metadata: &CacheEntryMetadata| {
+        is_current(metadata) && (metadata.has_owners || !has_other_users())
+    };
+    read_metadata(dir).filter(is_usable).map(|metadata| metadata.image)
 }
 
 /// Returns the path and content of an `image.json` that marks the image as complete inside a VM.
-pub(crate) fn for_another_machine(unpacked: &Unpacked) -> (PathBuf, String) {
-    let kept = Kept { boot: String::new(), has_owners: true, image: unpacked.image.clone() };
-    (unpacked.folder.join(IMAGE), codec::pretty(&kept))
+pub(crate) fn portable_metadata_file(unpacked: &CachedImage) -> (PathBuf, String) {
+    let metadata =
+        CacheEntryMetadata { boot: String::new(), has_owners: true, image: unpacked.image.clone() };
+    (unpacked.dir.join(METADATA_FILE), codec::to_pretty_json(&metadata))
 }
 
 /// Syncs an entry's files to disk and then marks it as complete.
-fn complete(folder: &Path, kept: &Kept) -> Result<()> {
-    let disk = File::open(folder).context("cannot open the release's directory")?;
+fn mark_complete(dir: &Path, metadata: &CacheEntryMetadata) -> Result<()> {
+    let disk = File::open(dir).context("cannot open the release's directory")?;
     rustix::fs::syncfs(&disk).context("cannot sync the release to disk")?;
-    let new = folder.join("image.new");
-    fs::write(&new, codec::pretty(kept)).context("cannot write the release's metadata")?;
+    let new = dir.join("image.new");
+    fs::write(&new, codec::to_pretty_json(metadata))
+        .context("cannot write the release's metadata")?;
     File::open(&new)
         .and_then(|file| file.sync_all())
         .context("cannot write the release's metadata")?;
-    fs::rename(&new, folder.join(IMAGE)).context("cannot mark the cached release as complete")
+    fs::rename(&new, dir.join(METADATA_FILE)).context("cannot mark the cached release as complete")
 }
 
-fn stored(folder: &Path) -> Option<Kept> {
-    codec::from_json(&fs::read_to_string(folder.join(IMAGE)).ok()?).ok()
+fn read_metadata(dir: &Path) -> Option<CacheEntryMetadata> {
+    codec::from_json(&fs::read_to_string(dir.join(METADATA_FILE)).ok()?).ok()
 }
 
 /// Returns the kernel's ID of the current boot.
-fn boot() -> String {
+fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
@@ -332,19 +342,19 @@ fn remove_lock(path: &Path) -> Result<()> {
     fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))
 }
 
-fn remove(folder: &Path) -> Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove_dir_if_exists(dir: &Path) -> Result<()> {
+    match fs::remove_dir_all(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(|error| anyhow!("cannot remove {}: {error}", folder.display())),
+        removed => removed.map_err(|error| anyhow!("cannot remove {}: {error}", dir.display())),
     }
 }
 
 /// Releases this process's locks on all entries of the cache in `dir`.
 #[cfg(test)]
-pub(super) fn forget_all_in(folder: &Path) {
+pub(super) fn release_locks_in(dir: &Path) {
     let is_there = |lock: &File| {
         let path = fs::read_link(format!("/proc/self/fd/{}", lock.as_fd().as_raw_fd()));
-        path.is_ok_and(|path| path.starts_with(folder))
+        path.is_ok_and(|path| path.starts_with(dir))
     };
     IN_USE.lock().expect("no holder of this lock panics").retain(|lock| !is_there(lock));
 }

@@ -16,8 +16,8 @@ mod archive;
 pub(crate) mod cache;
 mod layer;
 mod manifest;
+pub(crate) mod rootfs;
 mod source;
-pub(crate) mod tree;
 pub(crate) mod users;
 
 use std::path::{Path, PathBuf};
@@ -25,28 +25,28 @@ use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::source::{looks_like_one, open};
+pub(crate) use self::source::{is_image_reference, open_image};
 pub(crate) use self::users::has_other_users;
 
 /// Callback that tells the user about slow steps, so that this module does not depend on the output
 /// code.
-static ANNOUNCER: OnceLock<fn(&str)> = OnceLock::new();
+static PROGRESS_CALLBACK: OnceLock<fn(&str)> = OnceLock::new();
 
 /// Sets the callback that reports slow steps, such as unpacking an image.
-pub(crate) fn announce_by(announcer: fn(&str)) {
+pub(crate) fn set_progress_callback(callback: fn(&str)) {
     // Later calls are ignored, since there is only one terminal.
-    let _ = ANNOUNCER.set(announcer);
+    let _ = PROGRESS_CALLBACK.set(callback);
 }
 
-pub(crate) fn announce(what: &str) {
-    if let Some(announcer) = ANNOUNCER.get() {
-        announcer(what);
+pub(crate) fn report_progress(message: &str) {
+    if let Some(callback) = PROGRESS_CALLBACK.get() {
+        callback(message);
     }
 }
 
 /// Metadata of an unpacked container image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Image {
+pub(crate) struct ImageInfo {
     /// Name or path by which the user referred to the image.
     pub(crate) name: String,
     /// SHA-256 of the image configuration, which lists the hashes of all layers.
@@ -54,12 +54,12 @@ pub(crate) struct Image {
     /// Total size of the unpacked files, in bytes.
     pub(crate) bytes: u64,
     /// Settings for starting a container from the image.
-    pub(crate) config: Config,
+    pub(crate) config: ImageConfig,
 }
 
 /// The settings in an image that describe how to start its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Config {
+pub(crate) struct ImageConfig {
     /// Environment variables, as `NAME=value`.
     pub(crate) environment: Vec<String>,
     /// The image's `ENTRYPOINT`: the program and its first arguments.
@@ -76,7 +76,7 @@ pub(crate) struct Config {
     pub(crate) ports: Vec<u16>,
 }
 
-impl Config {
+impl ImageConfig {
     /// Returns true if the container's first process runs as root.
     pub(crate) fn starts_as_root(&self) -> bool {
         matches!(self.user.split(':').next(), None | Some("" | "0" | "root"))
@@ -85,26 +85,26 @@ impl Config {
 
 /// An unpacked image in the cache, which is not evicted while this process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Unpacked {
-    pub(crate) image: Image,
+pub(crate) struct CachedImage {
+    pub(crate) image: ImageInfo,
     /// The image's directory in the cache.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
-impl Unpacked {
+impl CachedImage {
     /// Returns the image in the cache directory `dir`, or `None` if it holds no usable image.
-    pub(crate) fn at(folder: &Path) -> Option<Unpacked> {
-        cache::read(folder).map(|image| Unpacked { image, folder: folder.to_owned() })
+    pub(crate) fn from_dir(dir: &Path) -> Option<CachedImage> {
+        cache::read_usable_entry(dir).map(|image| CachedImage { image, dir: dir.to_owned() })
     }
 
     /// Returns the path of the image's root file system.
     pub(crate) fn root(&self) -> PathBuf {
-        self.folder.join(cache::ROOT)
+        self.dir.join(cache::ROOTFS_DIR)
     }
 
     /// Returns true if `path` exists in the image, resolving symlinks within its root.
-    pub(crate) fn has(&self, path: &Path) -> bool {
+    pub(crate) fn contains(&self, path: &Path) -> bool {
         let path = path.strip_prefix("/").unwrap_or(path);
-        tree::Tree::open(&self.root(), false).is_ok_and(|tree| tree.has(path))
+        rootfs::ImageRootfs::open(&self.root(), false).is_ok_and(|rootfs| rootfs.exists(path))
     }
 }

@@ -10,30 +10,31 @@ use std::process::{Command, Output, Stdio};
 use anyhow::{Context, Result, anyhow};
 use sha2::{Digest, Sha256};
 
-use super::archive::Archive;
-use super::cache::Cache;
-use super::layer::{self, Room, uncompressed};
-use super::manifest::{Manifest, hex};
-use super::tree::Tree;
-use super::{Image, Unpacked, announce, cache, has_other_users, users};
+use super::archive::ImageArchive;
+use super::cache::ArtifactCache;
+use super::layer::{self, UnpackQuota, decompress};
+use super::manifest::{ImageManifest, to_hex};
+use super::rootfs::ImageRootfs;
+use super::{CachedImage, ImageInfo, cache, has_other_users, report_progress, users};
 use crate::exit::{UsageError, usage};
 
 /// Container engines that can export an image, in the order in which they are tried.
 const ENGINES: [&str; 2] = ["docker", "podman"];
 
 /// File name of the temporary archive inside a cache entry.
-const SAVED: &str = "saved";
+const TEMP_ARCHIVE: &str = "saved";
 
 /// Returns true if `reference` names an image rather than a program: an archive, an OCI directory,
 /// a cached image, or a name with a tag.
-pub(crate) fn looks_like_one(word: &Path) -> bool {
-    if word.is_dir() {
-        return word.join("index.json").is_file() || Unpacked::at(word).is_some();
+pub(crate) fn is_image_reference(reference: &Path) -> bool {
+    if reference.is_dir() {
+        return reference.join("index.json").is_file()
+            || CachedImage::from_dir(reference).is_some();
     }
-    if word.is_file() {
-        return is_archive(word);
+    if reference.is_file() {
+        return is_archive(reference);
     }
-    word.to_str().is_some_and(|word| is_name(word) && word.contains(':'))
+    reference.to_str().is_some_and(|reference| is_image_name(reference) && reference.contains(':'))
 }
 
 /// Returns the image for `reference`, unpacking it unless it is cached. Paths are relative to
@@ -41,23 +42,23 @@ pub(crate) fn looks_like_one(word: &Path) -> bool {
 ///
 /// # Errors
 /// A usage error with the cause and a suggested command.
-pub(crate) fn open(word: &str, beside: &Path) -> Result<Unpacked> {
-    users::gain();
-    if let Some(unpacked) = Unpacked::at(&beside.join(word)) {
+pub(crate) fn open_image(reference: &str, base_dir: &Path) -> Result<CachedImage> {
+    users::reexec_with_subordinate_ids();
+    if let Some(unpacked) = CachedImage::from_dir(&base_dir.join(reference)) {
         return Ok(unpacked);
     }
-    let mut unpacked = find(&Cache::open("images")?, word, beside)?;
+    let mut unpacked = resolve_image(&ArtifactCache::open("images")?, reference, base_dir)?;
     // The same image may have been unpacked under another name.
-    word.clone_into(&mut unpacked.image.name);
+    reference.clone_into(&mut unpacked.image.name);
     Ok(unpacked)
 }
 
-fn find(cache: &Cache, word: &str, beside: &Path) -> Result<Unpacked> {
-    let path = beside.join(word);
+fn resolve_image(cache: &ArtifactCache, reference: &str, base_dir: &Path) -> Result<CachedImage> {
+    let path = base_dir.join(reference);
     let opened = if path.exists() {
-        of_file(cache, word, &path)
-    } else if is_name(word) && !word.ends_with(".tar") {
-        of_engine(cache, word)
+        load_from_path(cache, reference, &path)
+    } else if is_image_name(reference) && !reference.ends_with(".tar") {
+        load_from_engine(cache, reference)
     } else {
         Err(usage(
             "the file does not exist",
@@ -69,89 +70,102 @@ fn find(cache: &Cache, word: &str, beside: &Path) -> Result<Unpacked> {
         let hint = hint.unwrap_or(
             "rebuild or pull the image, then save it again with `docker save NAME -o FILE.tar`",
         );
-        usage(format!("image {word}: {error:#}"), hint.to_owned())
+        usage(format!("image {reference}: {error:#}"), hint.to_owned())
     })
 }
 
 /// Returns true if `reference` has the syntax of an image name for Docker or Podman.
-fn is_name(word: &str) -> bool {
-    let is_part = |letter: char| letter.is_ascii_alphanumeric() || "._-/:@".contains(letter);
-    word.starts_with(|first: char| first.is_ascii_alphanumeric()) && word.chars().all(is_part)
+fn is_image_name(reference: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
+    reference.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && reference.chars().all(is_allowed)
 }
 
 /// Returns true if the file starts with the magic number of tar, gzip or zstd.
 fn is_archive(path: &Path) -> bool {
-    let mut begin = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(512).read_to_end(&mut begin));
-    let is_tar = begin.get(257..262) == Some(b"ustar");
-    read.is_ok() && (is_tar || begin.starts_with(&[0x1f, 0x8b]) || begin.starts_with(&ZSTD))
+    let mut head = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(512).read_to_end(&mut head));
+    let is_tar = head.get(257..262) == Some(b"ustar");
+    read.is_ok() && (is_tar || head.starts_with(&[0x1f, 0x8b]) || head.starts_with(&ZSTD_MAGIC))
 }
 
-const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-fn of_file(cache: &Cache, name: &str, path: &Path) -> Result<Unpacked> {
+fn load_from_path(cache: &ArtifactCache, name: &str, path: &Path) -> Result<CachedImage> {
     if path.is_dir() || !is_compressed(path)? {
-        let archive = Archive::open(path)?;
-        let manifest = Manifest::read(&archive)?;
-        return cache.image(&manifest.id.clone(), size_of(path), |folder, room| {
-            announce(&format!("unpacking the image {name}"));
-            unpack(name, &archive, manifest, folder, room)
-        });
+        let archive = ImageArchive::open(path)?;
+        let manifest = ImageManifest::read(&archive)?;
+        return cache.get_or_create(
+            &manifest.id.clone(),
+            estimate_unpacked_size(path),
+            |dir, quota| {
+                report_progress(&format!("unpacking the image {name}"));
+                unpack_layers(name, &archive, manifest, dir, quota)
+            },
+        );
     }
     // Finding the image ID would require decompressing everything, so key on the file's identity.
-    let data = path.metadata().context("cannot read the archive's file metadata")?;
-    let stamp =
-        (data.dev(), data.ino(), data.size(), data.mtime_nsec(), data.ctime(), data.ctime_nsec());
-    let key = hex(&Sha256::digest(format!("{path:?} {stamp:?}")));
-    cache.image(&key, 2 * data.size(), |folder, room| {
-        announce(&format!("unpacking the image {name}"));
-        let saved = folder.join(SAVED);
+    let metadata = path.metadata().context("cannot read the archive's file metadata")?;
+    let stamp = (
+        metadata.dev(),
+        metadata.ino(),
+        metadata.size(),
+        metadata.mtime_nsec(),
+        metadata.ctime(),
+        metadata.ctime_nsec(),
+    );
+    let key = to_hex(&Sha256::digest(format!("{path:?} {stamp:?}")));
+    cache.get_or_create(&key, 2 * metadata.size(), |dir, quota| {
+        report_progress(&format!("unpacking the image {name}"));
+        let temp_archive = dir.join(TEMP_ARCHIVE);
         let file = File::open(path).context("cannot open the archive")?;
-        let mut archive = uncompressed(BufReader::with_capacity(1 << 17, file))?;
-        let mut to = File::create(&saved).context("cannot write the archive to the cache")?;
-        let limit = room.bytes;
+        let mut archive = decompress(BufReader::with_capacity(1 << 17, file))?;
+        let mut to =
+            File::create(&temp_archive).context("cannot write the archive to the cache")?;
+        let limit = quota.bytes;
         let bytes = std::io::copy(&mut archive.by_ref().take(limit), &mut to)
             .context("cannot decompress the archive into the cache")?;
         if bytes == limit {
-            return Err(layer::TooLarge.into());
+            return Err(layer::ImageTooLarge.into());
         }
-        unpack_saved(name, &saved, folder, room)
+        unpack_temp_archive(name, &temp_archive, dir, quota)
     })
 }
 
-fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
-    let (mut first, mut refusals) = (None, Vec::new());
+fn load_from_engine(cache: &ArtifactCache, name: &str) -> Result<CachedImage> {
+    let (mut first_installed, mut errors) = (None, Vec::new());
     for engine in ENGINES {
-        let asked = ask(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
-        let id = match asked {
-            Ok(said) => said,
+        let inspected = run_engine(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
+        let id = match inspected {
+            Ok(output) => output,
             // Another engine may have the image.
-            Err(Refusal::Missing) => continue,
-            Err(Refusal::Said(why)) => {
-                first.get_or_insert(engine);
-                refusals.push(format!("{engine} cannot provide the image: {why}"));
+            Err(EngineError::NotInstalled) => continue,
+            Err(EngineError::Failed(why)) => {
+                first_installed.get_or_insert(engine);
+                errors.push(format!("{engine} cannot provide the image: {why}"));
                 continue;
             }
         };
         // Key on the image ID, so that the same image from a file shares the entry.
         let id = id.trim().trim_start_matches("sha256:");
         let is_hash = id.len() == 64 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let key = if is_hash { id.to_owned() } else { hex(&Sha256::digest(id)) };
-        return cache.image(&key, 0, |folder, room| {
-            announce(&format!("exporting the image {name} from {engine}"));
-            let saved = folder.join(SAVED);
-            let to =
-                saved.to_str().context("the path of the cache directory is not valid UTF-8")?;
-            ask(engine, &["save", "--output", to, name]).map_err(|refusal| match refusal {
-                Refusal::Missing => anyhow!("`{engine}` is no longer available"),
-                Refusal::Said(why) => anyhow!("`{engine} save` failed: {why}"),
+        let key = if is_hash { id.to_owned() } else { to_hex(&Sha256::digest(id)) };
+        return cache.get_or_create(&key, 0, |dir, quota| {
+            report_progress(&format!("exporting the image {name} from {engine}"));
+            let temp_archive = dir.join(TEMP_ARCHIVE);
+            let to = temp_archive
+                .to_str()
+                .context("the path of the cache directory is not valid UTF-8")?;
+            run_engine(engine, &["save", "--output", to, name]).map_err(|error| match error {
+                EngineError::NotInstalled => anyhow!("`{engine}` is no longer available"),
+                EngineError::Failed(why) => anyhow!("`{engine} save` failed: {why}"),
             })?;
-            unpack_saved(name, &saved, folder, room)
+            unpack_temp_archive(name, &temp_archive, dir, quota)
         });
     }
-    Err(match first {
+    Err(match first_installed {
         Some(engine) => usage(
-            refusals.join("; "),
+            errors.join("; "),
             format!(
                 "run `{engine} images` to list the local images, or specify an archive from \
                  `docker save`"
@@ -169,65 +183,72 @@ fn of_engine(cache: &Cache, name: &str) -> Result<Unpacked> {
 }
 
 /// Failure of a container engine command.
-enum Refusal {
-    Missing,
-    Said(String),
+enum EngineError {
+    NotInstalled,
+    Failed(String),
 }
 
-fn ask(engine: &str, words: &[&str]) -> Result<String, Refusal> {
-    let asked = Command::new(engine).args(words).stdin(Stdio::null()).output();
-    match asked {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(Refusal::Missing),
-        Err(error) => Err(Refusal::Said(error.to_string())),
+fn run_engine(engine: &str, args: &[&str]) -> Result<String, EngineError> {
+    let output = Command::new(engine).args(args).stdin(Stdio::null()).output();
+    match output {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            Err(EngineError::NotInstalled)
+        }
+        Err(error) => Err(EngineError::Failed(error.to_string())),
         Ok(Output { status, stdout, .. }) if status.success() => {
             Ok(String::from_utf8_lossy(&stdout).into_owned())
         }
         Ok(Output { status, stderr, .. }) => {
-            let said = String::from_utf8_lossy(&stderr);
-            let last = said.lines().map(str::trim).rfind(|line| !line.is_empty());
-            Err(Refusal::Said(last.map_or_else(|| status.to_string(), str::to_owned)))
+            let stderr_text = String::from_utf8_lossy(&stderr);
+            let last = stderr_text.lines().map(str::trim).rfind(|line| !line.is_empty());
+            Err(EngineError::Failed(last.map_or_else(|| status.to_string(), str::to_owned)))
         }
     }
 }
 
-fn unpack_saved(name: &str, saved: &Path, folder: &Path, room: &mut Room) -> Result<Image> {
-    let archive = Archive::open(saved)?;
-    let manifest = Manifest::read(&archive)?;
-    let image = unpack(name, &archive, manifest, folder, room)?;
-    std::fs::remove_file(saved).context("cannot remove the temporary archive")?;
+fn unpack_temp_archive(
+    name: &str,
+    temp_archive: &Path,
+    dir: &Path,
+    quota: &mut UnpackQuota,
+) -> Result<ImageInfo> {
+    let archive = ImageArchive::open(temp_archive)?;
+    let manifest = ImageManifest::read(&archive)?;
+    let image = unpack_layers(name, &archive, manifest, dir, quota)?;
+    std::fs::remove_file(temp_archive).context("cannot remove the temporary archive")?;
     Ok(image)
 }
 
-fn unpack(
+fn unpack_layers(
     name: &str,
-    archive: &Archive,
-    manifest: Manifest,
-    folder: &Path,
-    room: &mut Room,
-) -> Result<Image> {
-    let mut tree = Tree::open(&folder.join(cache::ROOT), has_other_users())?;
-    let before = room.bytes;
+    archive: &ImageArchive,
+    manifest: ImageManifest,
+    dir: &Path,
+    quota: &mut UnpackQuota,
+) -> Result<ImageInfo> {
+    let mut rootfs = ImageRootfs::open(&dir.join(cache::ROOTFS_DIR), has_other_users())?;
+    let before = quota.bytes;
     for layer in &manifest.layers {
-        layer::apply(archive.blob(&layer.blob)?.0, &layer.sha256, &mut tree, room)?;
+        layer::apply_layer(archive.open_blob(&layer.blob)?.0, &layer.sha256, &mut rootfs, quota)?;
     }
-    let Manifest { id, config, .. } = manifest;
-    Ok(Image { name: name.to_owned(), id, bytes: before - room.bytes, config })
+    let ImageManifest { id, config, .. } = manifest;
+    Ok(ImageInfo { name: name.to_owned(), id, bytes: before - quota.bytes, config })
 }
 
 fn is_compressed(path: &Path) -> Result<bool> {
-    let mut begin = [0; 4];
+    let mut head = [0; 4];
     let count = File::open(path)
-        .and_then(|mut file| file.read(&mut begin))
+        .and_then(|mut file| file.read(&mut head))
         .context("cannot read the archive")?;
-    let begin = &begin[..count];
-    Ok(begin.starts_with(&[0x1f, 0x8b]) || begin == ZSTD)
+    let head = &head[..count];
+    Ok(head.starts_with(&[0x1f, 0x8b]) || head == ZSTD_MAGIC)
 }
 
 /// Estimates the unpacked size of an archive or an OCI directory, in bytes.
-fn size_of(path: &Path) -> u64 {
-    let files = |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().flatten();
+fn estimate_unpacked_size(path: &Path) -> u64 {
+    let files = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten();
     match path.metadata() {
-        Ok(data) if data.is_file() => data.len(),
+        Ok(metadata) if metadata.is_file() => metadata.len(),
         _ => {
             let blobs = files(path.join("blobs/sha256")).filter_map(|blob| blob.metadata().ok());
             blobs.map(|blob| blob.len()).sum()

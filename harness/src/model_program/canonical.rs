@@ -12,13 +12,13 @@ use serde_json::value::RawValue;
 const DEPTH_MAX: usize = 128;
 
 /// Returns `value` without white space and with sorted keys. Fails if it is nested too deeply.
-pub(super) fn canonical(value: &RawValue) -> Result<String, String> {
+pub(super) fn canonical_json(value: &RawValue) -> Result<String, String> {
     let mut text = String::with_capacity(value.get().len());
-    write(&mut text, value.get(), 0)?;
+    write_canonical(&mut text, value.get(), 0)?;
     Ok(text)
 }
 
-fn write(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
+fn write_canonical(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
     let unreadable = |error| format!("it contains a value that cannot be parsed ({error})");
     match json.as_bytes().first() {
         Some(b'[' | b'{') if depth == DEPTH_MAX => {
@@ -29,7 +29,7 @@ fn write(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
             text.push('[');
             for (index, item) in items.into_iter().enumerate() {
                 text.push_str(if index > 0 { "," } else { "" });
-                write(text, item.get(), depth + 1)?;
+                write_canonical(text, item.get(), depth + 1)?;
             }
             text.push(']');
         }
@@ -41,7 +41,7 @@ fn write(text: &mut String, json: &str, depth: usize) -> Result<(), String> {
                 text.push_str(if index > 0 { "," } else { "" });
                 text.push_str(&serde_json::Value::from(name).to_string());
                 text.push(':');
-                write(text, value.get(), depth + 1)?;
+                write_canonical(text, value.get(), depth + 1)?;
             }
             text.push('}');
         }
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn keys_are_sorted_numbers_are_kept_and_depth_is_limited() {
-        let of = |json: &str| canonical(serde_json::from_str(json).unwrap());
+        let of = |json: &str| canonical_json(serde_json::from_str(json).unwrap());
         let state =
             r#" { "b": [2, {"y": 1.0, "x": "a, b"}], "a": 123456789012345678901234567890 }"#;
         let expected = r#"{"a":123456789012345678901234567890,"b":[2,{"x":"a, b","y":1.0}]}"#;

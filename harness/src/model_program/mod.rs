@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde_json::value::RawValue;
-use squall_checker::escape::visible;
+use squall_checker::escape::printable;
 use squall_checker::model::ExternalModel;
 
-use self::canonical::canonical;
-pub(crate) use self::process::Limits;
-use self::process::{Failure, Process};
+use self::canonical::canonical_json;
+pub(crate) use self::process::ResponseLimits;
+use self::process::{ModelProcess, ModelProgramFailure};
 use crate::exit::usage;
 use crate::report::stdout;
 
@@ -34,23 +34,23 @@ OP contains the operation's fields from the history file, plus _f, _key, _input,
 const QUOTED_CHARS_MAX: usize = 1_000;
 
 /// Hint for a response that violates the protocol.
-const PROTOCOL: &str = "respond to each request with one line of JSON on stdout, and print anything else to stderr; \
+const PROTOCOL_HINT: &str = "respond to each request with one line of JSON on stdout, and print anything else to stderr; \
      see docs/models.md";
 
 /// A running model program.
 pub(crate) struct ModelProgram<'a> {
     command: &'a str,
-    process: Process<'a>,
+    process: ModelProcess<'a>,
     /// Whether the program returns partition keys; `None` until its first `partition` response.
     is_partitioned: Option<bool>,
     /// The first failure and the unanswered request. Once set, no more requests are sent.
-    failure: Option<(Failure, String)>,
+    failure: Option<(ModelProgramFailure, String)>,
 }
 
 impl<'a> ModelProgram<'a> {
     /// Starts `command` in a shell as the model program.
-    pub(crate) fn start(command: &'a str, limits: Limits<'a>) -> Result<ModelProgram<'a>> {
-        let process = Process::start(command, limits).map_err(|error| {
+    pub(crate) fn start(command: &'a str, limits: ResponseLimits<'a>) -> Result<ModelProgram<'a>> {
+        let process = ModelProcess::start(command, limits).map_err(|error| {
             usage(format!("cannot start the model program `{command}`: {error}"), "")
         })?;
         Ok(ModelProgram { command, process, is_partitioned: None, failure: None })
@@ -63,38 +63,46 @@ impl<'a> ModelProgram<'a> {
     pub(crate) fn finish(mut self) -> Result<()> {
         let failure = self.failure.take().or_else(|| Some((self.process.close()?, String::new())));
         for line in self.process.kill() {
-            stdout::note(&format!("stderr of the model program: {line}"));
+            stdout::print_note(&format!("stderr of the model program: {line}"));
         }
         let Some((failure, request)) = failure else { return Ok(()) };
-        let quoted = |text: &str| visible(text.trim_end(), QUOTED_CHARS_MAX);
+        let quoted = |text: &str| printable(text.trim_end(), QUOTED_CHARS_MAX);
         let (what, hint) = match failure {
-            Failure::Stopped => return Ok(()),
-            Failure::Exited(Some(status)) if matches!(status.code(), Some(126 | 127)) => (
-                format!("could not be started ({status})"),
-                "check that the command runs in a shell",
-            ),
-            Failure::Exited(status) => {
+            ModelProgramFailure::Stopped => return Ok(()),
+            ModelProgramFailure::Exited(Some(status))
+                if matches!(status.code(), Some(126 | 127)) =>
+            {
+                (
+                    format!("could not be started ({status})"),
+                    "check that the command runs in a shell",
+                )
+            }
+            ModelProgramFailure::Exited(status) => {
                 let how = status.map_or("closed its stdout".into(), |it| format!("exited ({it})"));
                 let hint = "the program must keep responding to requests until its stdin is closed; see \
                      docs/models.md";
                 (format!("{how} without responding"), hint)
             }
-            Failure::Silent(time) => (
-                format!("did not respond within {}", seconds(time)),
+            ModelProgramFailure::TimedOut(time) => (
+                format!("did not respond within {}", format_seconds(time)),
                 "end each response with a newline and flush stdout; if the program is just slow, \
                  raise `--model-timeout` and `--budget`",
             ),
-            Failure::LongLine => {
-                (format!("printed a line of more than {} MiB", process::LINE_MAX >> 20), PROTOCOL)
+            ModelProgramFailure::LineTooLong => (
+                format!("printed a line of more than {} MiB", process::LINE_MAX >> 20),
+                PROTOCOL_HINT,
+            ),
+            ModelProgramFailure::UnreadRequest => {
+                ("responded without reading its input".to_owned(), PROTOCOL_HINT)
             }
-            Failure::Unread => ("responded without reading its input".to_owned(), PROTOCOL),
-            Failure::Surplus(text) => {
-                (format!("printed more than one line per request: `{}`", quoted(&text)), PROTOCOL)
+            ModelProgramFailure::ExtraOutput(text) => (
+                format!("printed more than one line per request: `{}`", quoted(&text)),
+                PROTOCOL_HINT,
+            ),
+            ModelProgramFailure::Malformed { response, why } => {
+                (format!("responded with `{}`, but {why}", quoted(&response)), PROTOCOL_HINT)
             }
-            Failure::Malformed { answer, why } => {
-                (format!("responded with `{}`, but {why}", quoted(&answer)), PROTOCOL)
-            }
-            Failure::Io(error) => (format!("cannot be reached: {error}"), ""),
+            ModelProgramFailure::Io(error) => (format!("cannot be reached: {error}"), ""),
         };
         let request = match request.as_str() {
             "" => String::new(),
@@ -105,7 +113,7 @@ impl<'a> ModelProgram<'a> {
 
     /// Sends a batch of requests and parses each response, a JSON object with one field, by passing
     /// the field's name and value to `parse`. Returns `None` after any failure.
-    fn ask<T>(
+    fn send_requests<T>(
         &mut self,
         requests: &[String],
         mut parse: impl FnMut(&str, &RawValue) -> Result<T, String>,
@@ -113,18 +121,18 @@ impl<'a> ModelProgram<'a> {
         if self.failure.is_some() {
             return None;
         }
-        let mut answers = Vec::with_capacity(requests.len());
+        let mut responses = Vec::with_capacity(requests.len());
         let exchanged = self.process.exchange(requests, |line| {
             let object: BTreeMap<String, &RawValue> = serde_json::from_slice(line)
                 .map_err(|error| format!("that is not a JSON object ({error})"))?;
             let only = object.first_key_value().filter(|_| object.len() == 1);
             let (name, value) =
                 only.ok_or("a response must be a JSON object with exactly one field")?;
-            answers.push(parse(name, value)?);
+            responses.push(parse(name, value)?);
             Ok(())
         });
-        let Err(failure) = exchanged else { return Some(answers) };
-        let request = requests.get(answers.len()).or(requests.last());
+        let Err(failure) = exchanged else { return Some(responses) };
+        let request = requests.get(responses.len()).or(requests.last());
         self.failure = Some((failure, request.cloned().unwrap_or_default()));
         None
     }
@@ -133,10 +141,10 @@ impl<'a> ModelProgram<'a> {
 impl ExternalModel for ModelProgram<'_> {
     fn initial_state(&mut self) -> Option<String> {
         let parse = |name: &str, value: &RawValue| match name {
-            "state" => canonical(value),
+            "state" => canonical_json(value),
             _ => Err(r#"the response to `init` must be {"state": STATE}"#.to_owned()),
         };
-        self.ask(&[r#"{"request":"init"}"#.to_owned()], parse)?.pop()
+        self.send_requests(&[r#"{"request":"init"}"#.to_owned()], parse)?.pop()
     }
 
     fn partition_keys(&mut self, operations: &[String]) -> Option<Vec<Vec<String>>> {
@@ -145,8 +153,8 @@ impl ExternalModel for ModelProgram<'_> {
         let parse = |name: &str, value: &RawValue| {
             let keys = match name {
                 "partition" if value.get() == "null" => Some(Vec::new()),
-                "partition" => Some(vec![canonical(value)?]),
-                "partitions" => list(value)?.filter(|keys| !keys.is_empty()),
+                "partition" => Some(vec![canonical_json(value)?]),
+                "partitions" => canonical_items(value)?.filter(|keys| !keys.is_empty()),
                 _ => None,
             };
             let keys = keys.ok_or(
@@ -162,7 +170,7 @@ impl ExternalModel for ModelProgram<'_> {
             }
             Ok(keys)
         };
-        let keys = self.ask(&operations.iter().map(request).collect::<Vec<_>>(), parse);
+        let keys = self.send_requests(&operations.iter().map(request).collect::<Vec<_>>(), parse);
         self.is_partitioned = is_partitioned;
         keys
     }
@@ -170,21 +178,21 @@ impl ExternalModel for ModelProgram<'_> {
     fn next_states(&mut self, state: &str, operations: &[String]) -> Option<Vec<Vec<String>>> {
         let request = |op| format!(r#"{{"request":"step","op":{op},"state":{state}}}"#);
         let parse = |name: &str, value: &RawValue| {
-            let states = if name == "states" { list(value)? } else { None };
+            let states = if name == "states" { canonical_items(value)? } else { None };
             states.ok_or_else(|| {
                 r#"the response to `step` must be {"states": [STATE, …]}"#.to_owned()
             })
         };
-        self.ask(&operations.iter().map(request).collect::<Vec<_>>(), parse)
+        self.send_requests(&operations.iter().map(request).collect::<Vec<_>>(), parse)
     }
 }
 
 /// Returns the canonical text of each item of a JSON array, or `None` if `value` is not an array.
-fn list(value: &RawValue) -> Result<Option<Vec<String>>, String> {
+fn canonical_items(value: &RawValue) -> Result<Option<Vec<String>>, String> {
     let items: Option<Vec<&RawValue>> = serde_json::from_str(value.get()).ok();
-    items.map(|items| items.into_iter().map(canonical).collect()).transpose()
+    items.map(|items| items.into_iter().map(canonical_json).collect()).transpose()
 }
 
-fn seconds(time: Duration) -> String {
+fn format_seconds(time: Duration) -> String {
     format!("{} s", time.as_secs_f64())
 }

@@ -34,11 +34,11 @@ const POLL_MS: u8 = 20;
 const EXIT_GRACE: Duration = Duration::from_millis(500);
 
 /// Response timeout that applies once the time budget is exhausted.
-const SILENCE_AFTER_BUDGET: Duration = Duration::from_secs(2);
+const TIMEOUT_AFTER_BUDGET: Duration = Duration::from_secs(2);
 
 /// Conditions that end the wait for a model program's response.
 #[derive(Clone, Copy)]
-pub(crate) struct Limits<'a> {
+pub(crate) struct ResponseLimits<'a> {
     /// Time limit for one response.
     pub(crate) timeout: Duration,
     /// Returns true once the user has pressed ctrl-C.
@@ -48,32 +48,32 @@ pub(crate) struct Limits<'a> {
 }
 
 /// Reason why a model program gave no valid response.
-pub(super) enum Failure {
+pub(super) enum ModelProgramFailure {
     /// Cancelled by ctrl-C or the time budget; the program is not at fault.
     Stopped,
     /// The program closed its stdout. Holds the exit status if it also exited.
     Exited(Option<ExitStatus>),
-    Silent(Duration),
-    LongLine,
+    TimedOut(Duration),
+    LineTooLong,
     /// The program responded before its request had been sent completely.
-    Unread,
+    UnreadRequest,
     /// The program printed this text without a request.
-    Surplus(String),
+    ExtraOutput(String),
     Malformed {
-        answer: String,
+        response: String,
         why: String,
     },
     Io(io::Error),
 }
 
 /// Leader of a process group, which it kills when it is dropped or when Squall dies.
-struct Watchdog(Child);
+struct ProcessGroupGuard(Child);
 
-impl Watchdog {
-    fn start() -> io::Result<Watchdog> {
-        let mut command = shell("read -r line; kill -KILL 0");
+impl ProcessGroupGuard {
+    fn start() -> io::Result<ProcessGroupGuard> {
+        let mut command = shell_command("read -r line; kill -KILL 0");
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        spawn_unblocked(&mut command).map(Watchdog)
+        spawn_unblocked(&mut command).map(ProcessGroupGuard)
     }
 
     fn kill_group(&self) {
@@ -82,23 +82,23 @@ impl Watchdog {
     }
 }
 
-impl Drop for Watchdog {
+impl Drop for ProcessGroupGuard {
     fn drop(&mut self) {
         self.kill_group();
         let _ = self.0.wait();
     }
 }
 
-fn shell(line: &str) -> Command {
+fn shell_command(line: &str) -> Command {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]);
     command
 }
 
-pub(super) struct Process<'a> {
-    watchdog: Watchdog,
+pub(super) struct ModelProcess<'a> {
+    watchdog: ProcessGroupGuard,
     child: Child,
-    limits: Limits<'a>,
+    limits: ResponseLimits<'a>,
     /// Each pipe becomes `None` once it is closed.
     stdin: Option<ChildStdin>,
     stdout: Option<ChildStdout>,
@@ -109,10 +109,10 @@ pub(super) struct Process<'a> {
     buffer: Vec<u8>,
 }
 
-impl<'a> Process<'a> {
-    pub(super) fn start(line: &str, limits: Limits<'a>) -> io::Result<Process<'a>> {
-        let watchdog = Watchdog::start()?;
-        let mut command = shell(line);
+impl<'a> ModelProcess<'a> {
+    pub(super) fn start(line: &str, limits: ResponseLimits<'a>) -> io::Result<ModelProcess<'a>> {
+        let watchdog = ProcessGroupGuard::start()?;
+        let mut command = shell_command(line);
         command.process_group(Pid::from_child(&watchdog.0).as_raw_nonzero().get());
         // Forgetting to flush stdout is the most common mistake in model programs.
         command.env("PYTHONUNBUFFERED", "1");
@@ -120,11 +120,23 @@ impl<'a> Process<'a> {
         let mut child = spawn_unblocked(&mut command)?;
         let (stdin, stdout, stderr) =
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        for pipe in [fd(&stdin), fd(&stdout), fd(&stderr)].into_iter().flatten() {
+        for pipe in
+            [borrow_fd(&stdin), borrow_fd(&stdout), borrow_fd(&stderr)].into_iter().flatten()
+        {
             rustix::io::ioctl_fionbio(pipe, true)?;
         }
         let (output, stderr_tail, buffer) = (Vec::new(), Vec::new(), vec![0; READ_BYTES]);
-        Ok(Process { watchdog, child, limits, stdin, stdout, stderr, output, stderr_tail, buffer })
+        Ok(ModelProcess {
+            watchdog,
+            child,
+            limits,
+            stdin,
+            stdout,
+            stderr,
+            output,
+            stderr_tail,
+            buffer,
+        })
     }
 
     /// Sends each request as a line and passes each response line to `accept`, which may reject it
@@ -133,49 +145,52 @@ impl<'a> Process<'a> {
         &mut self,
         requests: &[String],
         mut accept: impl FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ModelProgramFailure> {
         let text: String = requests.iter().flat_map(|request| [request, "\n"]).collect();
-        let (mut unsent, mut missing) = (text.as_bytes(), requests.len());
-        let (mut last_answer, mut is_waiting) = (Instant::now(), false);
-        while missing > 0 {
-            self.check_limits(last_answer.elapsed(), is_waiting)?;
+        let (mut unsent, mut n_pending) = (text.as_bytes(), requests.len());
+        let (mut last_response, mut is_waiting) = (Instant::now(), false);
+        while n_pending > 0 {
+            self.check_limits(last_response.elapsed(), is_waiting)?;
             let (mut start, mut scanned) = (0, self.output.len());
-            self.transfer(&mut unsent).map_err(Failure::Io)?;
+            self.transfer(&mut unsent).map_err(ModelProgramFailure::Io)?;
             is_waiting = true;
-            while missing > 0
+            while n_pending > 0
                 && let Some(offset) = self.output[scanned..].iter().position(|&it| it == b'\n')
             {
                 let line = &self.output[start..scanned + offset];
-                accept(line).map_err(|why| Failure::Malformed { answer: lossy(line), why })?;
+                accept(line).map_err(|why| ModelProgramFailure::Malformed {
+                    response: to_lossy_string(line),
+                    why,
+                })?;
                 scanned += offset + 1;
-                (start, missing) = (scanned, missing - 1);
-                (last_answer, is_waiting) = (Instant::now(), false);
+                (start, n_pending) = (scanned, n_pending - 1);
+                (last_response, is_waiting) = (Instant::now(), false);
             }
             self.output.drain(..start);
             if self.output.len() > LINE_MAX {
-                return Err(Failure::LongLine);
+                return Err(ModelProgramFailure::LineTooLong);
             }
-            if missing > 0 && self.stdout.is_none() {
-                return Err(Failure::Exited(self.wait_for_exit()));
+            if n_pending > 0 && self.stdout.is_none() {
+                return Err(ModelProgramFailure::Exited(self.wait_for_exit()));
             }
         }
         if !unsent.is_empty() {
-            return Err(Failure::Unread);
+            return Err(ModelProgramFailure::UnreadRequest);
         }
-        self.surplus().map_or(Ok(()), Err)
+        self.extra_output_failure().map_or(Ok(()), Err)
     }
 
     /// Closes the program's stdin. Any further output means that responses and requests were out of
     /// step, and is returned as a failure.
-    pub(super) fn close(&mut self) -> Option<Failure> {
+    pub(super) fn close(&mut self) -> Option<ModelProgramFailure> {
         self.stdin = None;
-        let began = Instant::now();
-        while self.stdout.is_some() && self.output.is_empty() && began.elapsed() < EXIT_GRACE {
+        let started = Instant::now();
+        while self.stdout.is_some() && self.output.is_empty() && started.elapsed() < EXIT_GRACE {
             if let Err(error) = self.transfer(&mut &[][..]) {
-                return Some(Failure::Io(error));
+                return Some(ModelProgramFailure::Io(error));
             }
         }
-        self.surplus()
+        self.extra_output_failure()
     }
 
     /// Kills the program and its descendants, and returns the last lines of its stderr.
@@ -185,21 +200,21 @@ impl<'a> Process<'a> {
         let _ = self.child.kill();
         let _ = self.child.wait();
         let _ = self.read_stderr();
-        let text = lossy(&self.stderr_tail);
+        let text = to_lossy_string(&self.stderr_tail);
         let skipped = text.lines().count().saturating_sub(STDERR_LINES_MAX);
         text.lines().skip(skipped).map(str::to_owned).collect()
     }
 
     /// Fails on an interruption, a timeout or an exhausted budget. The budget only shortens a
     /// pending wait, so that a hung program gives an error rather than an unknown verdict.
-    fn check_limits(&self, silence: Duration, is_waiting: bool) -> Result<(), Failure> {
-        let Limits { timeout, is_interrupted, is_over_budget } = self.limits;
+    fn check_limits(&self, silence: Duration, is_waiting: bool) -> Result<(), ModelProgramFailure> {
+        let ResponseLimits { timeout, is_interrupted, is_over_budget } = self.limits;
         let is_over_budget = is_over_budget();
-        let timeout = if is_over_budget { timeout.min(SILENCE_AFTER_BUDGET) } else { timeout };
+        let timeout = if is_over_budget { timeout.min(TIMEOUT_AFTER_BUDGET) } else { timeout };
         if is_interrupted() || is_over_budget && !is_waiting {
-            Err(Failure::Stopped)
+            Err(ModelProgramFailure::Stopped)
         } else if is_waiting && silence > timeout {
-            Err(Failure::Silent(timeout))
+            Err(ModelProgramFailure::TimedOut(timeout))
         } else {
             Ok(())
         }
@@ -217,9 +232,9 @@ impl<'a> Process<'a> {
             }
         }
         let pipes = [
-            (fd(&self.stderr), PollFlags::POLLIN),
-            (fd(&self.stdout), PollFlags::POLLIN),
-            (fd(&self.stdin).filter(|_| !unsent.is_empty()), PollFlags::POLLOUT),
+            (borrow_fd(&self.stderr), PollFlags::POLLIN),
+            (borrow_fd(&self.stdout), PollFlags::POLLIN),
+            (borrow_fd(&self.stdin).filter(|_| !unsent.is_empty()), PollFlags::POLLOUT),
         ];
         let mut polled: Vec<PollFd<'_>> =
             pipes.into_iter().filter_map(|(fd, flags)| Some(PollFd::new(fd?, flags))).collect();
@@ -230,35 +245,36 @@ impl<'a> Process<'a> {
         if polled.first().is_some_and(|stderr| stderr.any() != Some(false)) {
             self.read_stderr()?;
         }
-        self.output.extend_from_slice(read(&mut self.stdout, &mut self.buffer)?);
+        self.output.extend_from_slice(read_available(&mut self.stdout, &mut self.buffer)?);
         Ok(())
     }
 
     fn read_stderr(&mut self) -> io::Result<()> {
-        self.stderr_tail.extend_from_slice(read(&mut self.stderr, &mut self.buffer)?);
+        self.stderr_tail.extend_from_slice(read_available(&mut self.stderr, &mut self.buffer)?);
         self.stderr_tail.drain(..self.stderr_tail.len().saturating_sub(STDERR_BYTES_MAX));
         Ok(())
     }
 
     fn wait_for_exit(&mut self) -> Option<ExitStatus> {
-        let began = Instant::now();
-        while self.child.try_wait().ok()?.is_none() && began.elapsed() < EXIT_GRACE {
+        let started = Instant::now();
+        while self.child.try_wait().ok()?.is_none() && started.elapsed() < EXIT_GRACE {
             self.transfer(&mut &[][..]).ok()?;
         }
         self.child.try_wait().ok()?
     }
 
-    fn surplus(&self) -> Option<Failure> {
-        (!self.output.is_empty()).then(|| Failure::Surplus(lossy(&self.output)))
+    fn extra_output_failure(&self) -> Option<ModelProgramFailure> {
+        (!self.output.is_empty())
+            .then(|| ModelProgramFailure::ExtraOutput(to_lossy_string(&self.output)))
     }
 }
 
-fn fd(pipe: &Option<impl AsFd>) -> Option<BorrowedFd<'_>> {
+fn borrow_fd(pipe: &Option<impl AsFd>) -> Option<BorrowedFd<'_>> {
     pipe.as_ref().map(AsFd::as_fd)
 }
 
 /// Reads the bytes available in a non-blocking pipe, and sets `pipe` to `None` at end of file.
-fn read<'b>(pipe: &mut Option<impl Read>, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
+fn read_available<'b>(pipe: &mut Option<impl Read>, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
     match pipe.as_mut().map_or(Ok(0), |pipe| pipe.read(buffer)) {
         Ok(0) => *pipe = None,
         Ok(count) => return Ok(&buffer[..count]),
@@ -272,6 +288,6 @@ fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-fn lossy(bytes: &[u8]) -> String {
+fn to_lossy_string(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -1,8 +1,8 @@
 //! Turns command-line options into a plan, a program, a history or a budget. All commands share
 //! this code, as does everything that starts runs from `squall run` arguments.
 
+pub(crate) mod checking;
 pub(crate) mod history_file;
-pub(crate) mod judging;
 pub(crate) mod plan;
 pub(crate) mod program;
 pub(crate) mod upgrade;

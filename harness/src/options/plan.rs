@@ -13,17 +13,20 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::Result;
-use squall_nemeses::disk::Rules;
-use squall_nemeses::{NetworkKind, Site, Topology};
+use squall_nemeses::disk::DurabilityRules;
+use squall_nemeses::{DeploymentFeatures, NetworkKind, Topology};
 use squall_node::bugs::Bug;
-use squall_workloads::{self as workloads, Retry};
+use squall_workloads::{self as workloads, RetryPolicy};
 
 pub(crate) use self::cluster_file::is_cluster_file;
 use self::cluster_file::read_cluster_file;
 pub(crate) use self::file::read_text;
-use self::recognize::Kind;
+use self::recognize::InputFileKind;
 use self::topology::TopologyArgs;
-use self::values::{Percents, Times, parse_network, parse_offset, parse_percents, parse_times_ms};
+use self::values::{
+    DurationRange, PercentRange, parse_clock_offset, parse_duration_range, parse_network,
+    parse_percent_range,
+};
 use super::program::ProgramArgs;
 use super::upgrade::UpgradeArgs;
 use crate::exit::usage;
@@ -31,12 +34,12 @@ use crate::parse::duration::parse_time_ms;
 use crate::plan::feeds;
 use crate::plan::schedule::outage::without_majority_ms;
 use crate::plan::schedule::profiles;
-use crate::plan::{Bind, LASTING_KEYS_USUAL, Options, Plan, SPARES_MAX, Timing};
+use crate::plan::{Bind, LASTING_KEYS_DEFAULT, Options, Plan, RunTiming, SPARES_MAX};
 use crate::report::stdout;
-use crate::seed::draw_seed;
-use crate::systems::cluster_file::START_BOUND_MS;
-use crate::systems::quorum_extras::Extras;
-use crate::systems::rhythm::Rhythm;
+use crate::seed::random_seed;
+use crate::systems::cluster_file::START_TIMEOUT_MS;
+use crate::systems::quorum_extras::QuorumExtras;
+use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::{SystemPlan, quorum, raft};
 
 /// Options that decide a plan.
@@ -69,22 +72,22 @@ pub(crate) struct PlanArgs {
     /// Time between the starts of consecutive faults: 2s, or a range such as 500ms..3s. A plan can
     /// have at most 100000 faults [default: depends on `--faults` and `--fault-for`; usually,
     /// faults are spread evenly over the fault phase]
-    #[arg(long, value_name = "TIMES", value_parser = parse_times_ms, help_heading = "Faults")]
-    fault_every: Option<Times>,
+    #[arg(long, value_name = "TIMES", value_parser = parse_duration_range, help_heading = "Faults")]
+    fault_every: Option<DurationRange>,
 
     /// Duration of each fault: 1s, or a range such as 300ms..2s
-    #[arg(long, value_name = "TIMES", value_parser = parse_times_ms, help_heading = "Faults")]
-    fault_for: Option<Times>,
+    #[arg(long, value_name = "TIMES", value_parser = parse_duration_range, help_heading = "Faults")]
+    fault_for: Option<DurationRange>,
 
     /// Severity of the faults, from 0 (mildest) to 100 (harshest): 50, or a range such as 20..80
-    #[arg(long, value_name = "PERCENTS", value_parser = parse_percents, help_heading = "Faults")]
-    fault_intensity: Option<Percents>,
+    #[arg(long, value_name = "PERCENTS", value_parser = parse_percent_range, help_heading = "Faults")]
+    fault_intensity: Option<PercentRange>,
 
     /// For disk faults: which file system behavior to emulate. The rules decide what an fsync makes
     /// durable, and therefore which data survives a power failure [default: `posix-strict` for the
     /// built-in stores; `ext4-ordered` for etcd and cluster files]
     #[arg(long, value_name = "RULES", value_enum, help_heading = "Faults")]
-    disk_rules: Option<DiskRules>,
+    disk_rules: Option<DiskRulesArg>,
 
     /// For disk faults with a cluster file: sync all disks once after the `setup` command, so that
     /// a power failure cannot lose data that the store wrote during start-up
@@ -140,7 +143,7 @@ pub(crate) struct PlanArgs {
 
     /// Number of long-lived keys per group of clients. These keys are used throughout the fault
     /// phase, to detect data loss that only becomes visible seconds after a fault
-    #[arg(long, value_name = "NUM", default_value_t = LASTING_KEYS_USUAL, help_heading = "Clients")]
+    #[arg(long, value_name = "NUM", default_value_t = LASTING_KEYS_DEFAULT, help_heading = "Clients")]
     lasting_keys: u32,
 
     /// Percentage of operations that are reads
@@ -205,18 +208,18 @@ pub(crate) struct PlanArgs {
 
     /// For the `quorum` store: how a coordinator chooses the version of a write [default: quorum]
     #[arg(long, value_name = "SCHEME", value_enum, help_heading = "System")]
-    versions: Option<quorum::Versions>,
+    versions: Option<quorum::VersionSchemeOption>,
 
     /// For the `quorum` store: shift a node's wall clock by this many milliseconds; can be repeated
-    #[arg(long, value_name = "NODE=MS", value_parser = parse_offset, help_heading = "System")]
+    #[arg(long, value_name = "NODE=MS", value_parser = parse_clock_offset, help_heading = "System")]
     clock_offset: Vec<(String, i64)>,
 
     #[command(flatten)]
-    extras: Extras,
+    extras: QuorumExtras,
 
     /// For the `raft` store: how reads are served [default: read-index]
     #[arg(long, value_name = "MODE", value_enum, help_heading = "System")]
-    read_mode: Option<raft::Reads>,
+    read_mode: Option<raft::ReadModeOption>,
 
     /// For the `raft` store: number of log entries between snapshots [default: 1000]
     #[arg(long, value_name = "NUM", help_heading = "System")]
@@ -250,19 +253,19 @@ enum RetryArg {
     Idempotent,
 }
 
-impl From<RetryArg> for Retry {
-    fn from(retry: RetryArg) -> Retry {
+impl From<RetryArg> for RetryPolicy {
+    fn from(retry: RetryArg) -> RetryPolicy {
         match retry {
-            RetryArg::None => Retry::None,
-            RetryArg::Blind => Retry::Blind,
-            RetryArg::Idempotent => Retry::Idempotent,
+            RetryArg::None => RetryPolicy::None,
+            RetryArg::Blind => RetryPolicy::Blind,
+            RetryArg::Idempotent => RetryPolicy::Idempotent,
         }
     }
 }
 
 /// [`Rules`], as they are typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum DiskRules {
+enum DiskRulesArg {
     /// Only what POSIX guarantees. A file's contents are durable after an fsync of the file.
     /// Creating, renaming or deleting a file is durable only after an fsync of its directory
     PosixStrict,
@@ -272,11 +275,11 @@ enum DiskRules {
     Ext4Ordered,
 }
 
-impl From<DiskRules> for Rules {
-    fn from(rules: DiskRules) -> Rules {
+impl From<DiskRulesArg> for DurabilityRules {
+    fn from(rules: DiskRulesArg) -> DurabilityRules {
         match rules {
-            DiskRules::PosixStrict => Rules::PosixStrict,
-            DiskRules::Ext4Ordered => Rules::Ext4Ordered,
+            DiskRulesArg::PosixStrict => DurabilityRules::PosixStrict,
+            DiskRulesArg::Ext4Ordered => DurabilityRules::Ext4Ordered,
         }
     }
 }
@@ -286,7 +289,7 @@ const PLAN_BYTES_MAX: u64 = 32 << 20;
 
 /// Argument IDs of [`PlanArgs`]. All conflict with `--plan` except the first, because a cluster
 /// file may have changed since the plan was made.
-pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENTS.len()] = [
+pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENT_IDS.len()] = [
     "system",
     "seed",
     "time",
@@ -330,40 +333,40 @@ pub(crate) const PLAN_ARGUMENTS: [&str; 43 + topology::ARGUMENTS.len()] = [
     "serializable",
     "disk_rules",
     "flush_after_setup",
-    topology::ARGUMENTS[0],
-    topology::ARGUMENTS[1],
-    topology::ARGUMENTS[2],
-    topology::ARGUMENTS[3],
-    topology::ARGUMENTS[4],
-    topology::ARGUMENTS[5],
-    topology::ARGUMENTS[6],
+    topology::ARGUMENT_IDS[0],
+    topology::ARGUMENT_IDS[1],
+    topology::ARGUMENT_IDS[2],
+    topology::ARGUMENT_IDS[3],
+    topology::ARGUMENT_IDS[4],
+    topology::ARGUMENT_IDS[5],
+    topology::ARGUMENT_IDS[6],
 ];
 
 /// Returns the plan that `squall run` would generate for `args`, which may include a seed.
 ///
 /// # Errors
 /// The usage error that `squall run` would report.
-pub(crate) fn of_words(words: &[String]) -> Result<Plan> {
-    of_words_and_program(words).map(|(plan, _)| plan)
+pub(crate) fn plan_from_args(args: &[String]) -> Result<Plan> {
+    plan_and_program_from_args(args).map(|(plan, _)| plan)
 }
 
 /// Returns the plan for `args`, and the program under test if `args` names one.
 ///
 /// # Errors
 /// Those of [`plan_from_args`].
-pub(crate) fn of_words_and_program(words: &[String]) -> Result<(Plan, Option<PathBuf>)> {
-    let Typed { plan, program, upgrade } = parse(words)?;
-    let mut plan = plan.plan(plan.seed.map_or_else(draw_seed, Ok)?)?;
+pub(crate) fn plan_and_program_from_args(args: &[String]) -> Result<(Plan, Option<PathBuf>)> {
+    let ParsedRunArgs { plan, program, upgrade } = parse_run_args(args)?;
+    let mut plan = plan.generate_plan(plan.seed.map_or_else(random_seed, Ok)?)?;
     if upgrade.upgrade_from.is_some() {
-        let program = program.of(&plan.system)?;
-        upgrade.add_to(&mut plan, program.as_ref())?;
+        let program = program.named_program(&plan.system)?;
+        upgrade.add_to_plan(&mut plan, program.as_ref())?;
     }
     Ok((plan, program.program))
 }
 
 /// What the words after `squall run` say that decide what is run.
 #[derive(clap::Parser)]
-pub(crate) struct Typed {
+pub(crate) struct ParsedRunArgs {
     #[command(flatten)]
     pub(crate) plan: PlanArgs,
     #[command(flatten)]
@@ -373,13 +376,13 @@ pub(crate) struct Typed {
 }
 
 /// Parses the arguments of `squall run` that determine the plan and the program.
-pub(crate) fn parse(words: &[String]) -> Result<Typed> {
-    let words = std::iter::once("plan").chain(words.iter().map(String::as_str));
-    <Typed as clap::Parser>::try_parse_from(words).map_err(|error| {
-        let said = error.to_string();
-        let first = said.lines().next().unwrap_or_default().trim_start_matches("error: ");
+pub(crate) fn parse_run_args(args: &[String]) -> Result<ParsedRunArgs> {
+    let args = std::iter::once("plan").chain(args.iter().map(String::as_str));
+    <ParsedRunArgs as clap::Parser>::try_parse_from(args).map_err(|error| {
+        let message = error.to_string();
+        let first = message.lines().next().unwrap_or_default().trim_start_matches("error: ");
         // Keep clap's spelling suggestion, which is on a later line.
-        let tip = said.lines().find_map(|line| line.trim().strip_prefix("tip: "));
+        let tip = message.lines().find_map(|line| line.trim().strip_prefix("tip: "));
         let tip = tip.map(|tip| format!("; {tip}")).unwrap_or_default();
         usage(format!("{first}{tip}"), "see `squall run --help`")
     })
@@ -393,11 +396,11 @@ const PLAN_ITEMS_MAX: usize = 5_000_000;
 ///
 /// # Errors
 /// A usage error with the file, line and column, or with the kind of file if it is not a plan.
-pub(crate) fn read(path: &Path) -> Result<Plan> {
-    let refuse = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
-    let text = read_text(path, PLAN_BYTES_MAX).map_err(|error| refuse(&error, ""))?;
+pub(crate) fn read_plan(path: &Path) -> Result<Plan> {
+    let file_error = |what: &str, hint: &str| usage(format!("{}: {what}", path.display()), hint);
+    let text = read_text(path, PLAN_BYTES_MAX).map_err(|error| file_error(&error, ""))?;
     if text.bytes().filter(|byte| b",:=[{".contains(byte)).count() > PLAN_ITEMS_MAX {
-        return Err(refuse(
+        return Err(file_error(
             &format!(
                 "the plan is too large: it has more than {PLAN_ITEMS_MAX} fields and list items"
             ),
@@ -410,12 +413,14 @@ pub(crate) fn read(path: &Path) -> Result<Plan> {
     } else {
         Plan::from_toml(&text)
     };
-    plan.map_err(|error| match Kind::of(&text).filter(|kind| *kind != Kind::Plan) {
-        Some(kind) => {
-            let (what, hint) = kind.describe(path);
-            refuse(what, &hint)
+    plan.map_err(|error| {
+        match InputFileKind::detect(&text).filter(|kind| *kind != InputFileKind::Plan) {
+            Some(kind) => {
+                let (what, hint) = kind.describe(path);
+                file_error(what, &hint)
+            }
+            None => file_error(&error, "run `squall plan` to see an example of a valid plan"),
         }
-        None => refuse(&error, "run `squall plan` to see an example of a valid plan"),
     })
 }
 
@@ -424,7 +429,7 @@ pub(crate) fn read(path: &Path) -> Result<Plan> {
 /// # Errors
 /// A usage error if the plan is for another kind of system or is incompatible with the file.
 pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
-    let SystemPlan::ClusterFile(then) = &plan.system else {
+    let SystemPlan::ClusterFile(old) = &plan.system else {
         let name = plan.system.name();
         return Err(usage(
             format!(
@@ -434,50 +439,50 @@ pub(crate) fn with_cluster_file(mut plan: Plan, file: &Path) -> Result<Plan> {
             "remove the cluster file from the command line",
         ));
     };
-    let flushes = then.cluster.usual.flush_after_setup;
-    plan.system = read_cluster_file(file, then.nodes)?;
+    let flushes = old.cluster.usual.flush_after_setup;
+    plan.system = read_cluster_file(file, old.nodes)?;
     // Preserve `--flush-after-setup` from the command line that created the plan.
-    if let SystemPlan::ClusterFile(now) = &mut plan.system {
-        now.cluster.usual.flush_after_setup |= flushes;
+    if let SystemPlan::ClusterFile(new) = &mut plan.system {
+        new.cluster.usual.flush_after_setup |= flushes;
     }
     plan.validate().map_err(|error| usage(format!("{}: {error}", file.display()), ""))?;
     Ok(plan)
 }
 
 /// Returns the path of the plan's cluster file, if that file still exists.
-pub(crate) fn cluster_file_of(plan: &Plan) -> Option<String> {
-    let SystemPlan::ClusterFile(then) = &plan.system else { return None };
-    Some(then.file()?.display().to_string())
+pub(crate) fn cluster_file_path(plan: &Plan) -> Option<String> {
+    let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
+    Some(settings.cluster_file_path()?.display().to_string())
 }
 
 /// Returns the plan for `squall run` with `args`: read from `--plan=FILE`, or else generated.
 ///
 /// # Errors
 /// Those of [`plan_from_args`] and [`read_plan`].
-pub(crate) fn of_run(words: &[String]) -> Result<Plan> {
-    let Some(plan) = words.iter().find_map(|word| word.strip_prefix("--plan=")) else {
-        return of_words(words);
+pub(crate) fn read_or_generate_plan(args: &[String]) -> Result<Plan> {
+    let Some(plan) = args.iter().find_map(|arg| arg.strip_prefix("--plan=")) else {
+        return plan_from_args(args);
     };
-    let plan = read(Path::new(plan))?;
-    match words.first().filter(|word| !word.starts_with('-')) {
+    let plan = read_plan(Path::new(plan))?;
+    match args.first().filter(|arg| !arg.starts_with('-')) {
         Some(file) => with_cluster_file(plan, Path::new(file)),
         None => Ok(plan),
     }
 }
 
 /// Warns about settings that have no effect, and about faults that leave no majority for too long.
-pub(crate) fn say_doubts(plan: &Plan) {
-    let idle = plan.topology.iter().flat_map(Topology::idle_latencies);
-    idle.for_each(|why| stdout::note(&why));
+pub(crate) fn print_plan_warnings(plan: &Plan) {
+    let idle = plan.topology.iter().flat_map(Topology::unused_latency_warnings);
+    idle.for_each(|why| stdout::print_note(&why));
     if plan.retry() != plan.workload.options().retry {
-        stdout::note(&format!(
+        stdout::print_note(&format!(
             "{} has no idempotency keys, so `--retry idempotent` behaves like `--retry blind`: a \
              retried write counts as a new write",
             plan.system.name()
         ));
     }
     if let Some(without_ms) = without_majority_ms(plan) {
-        stdout::note(&format!(
+        stdout::print_note(&format!(
             "for {without_ms} ms of the {} ms fault phase, the faults leave no majority of nodes \
              up and connected, so this run may be inconclusive",
             plan.timing.storm_ms
@@ -490,19 +495,21 @@ impl PlanArgs {
     ///
     /// # Errors
     /// A usage error if the options are inconsistent.
-    pub(crate) fn plan(&self, seed: u64) -> Result<Plan> {
-        let topology = self.topology.open()?;
+    pub(crate) fn generate_plan(&self, seed: u64) -> Result<Plan> {
+        let topology = self.topology.load_topology()?;
         let system = self.system_plan(topology.as_ref())?;
         let (workload, feeds) = self.workload_plan(&system, seed)?;
-        let usual_bind = Bind::usual(&system);
-        let faults = self.recipe(&system, self.site(topology.as_ref()), seed)?;
-        let mut timing = Timing::of(self.length_ms(&system, &faults), self.operation_timeout);
+        let default_bind = Bind::default_for(&system);
+        let faults = self.fault_recipe(&system, self.fault_site(topology.as_ref()), seed)?;
+        let mut timing =
+            RunTiming::from_total(self.run_duration_ms(&system, &faults), self.operation_timeout);
         if matches!(system, SystemPlan::ClusterFile(_)) {
-            let rhythm = system.settings().rhythm();
-            timing.start_bound_ms = START_BOUND_MS + rhythm.map_or(0, Rhythm::allowance_ms);
-            timing.recovery_bound_ms += rhythm.map_or(0, Rhythm::patience_ms);
+            let rhythm = system.settings().recovery_times();
+            timing.start_bound_ms =
+                START_TIMEOUT_MS + rhythm.map_or(0, StoreRecoveryTimes::step_allowance_ms);
+            timing.recovery_bound_ms += rhythm.map_or(0, StoreRecoveryTimes::recovery_allowance_ms);
         }
-        let mut plan = Plan::draw(Options {
+        let mut plan = Plan::generate(Options {
             seed,
             faults,
             network: self.network,
@@ -511,18 +518,18 @@ impl PlanArgs {
             spares: self.spares,
             system,
             workload,
-            bind: self.bind.unwrap_or(usual_bind),
+            bind: self.bind.unwrap_or(default_bind),
             timing,
         })
         .map_err(|error| usage(error, "see the \"Faults\" section of `squall run --help`"))?;
-        if let Some(profile) = profiles::Profile::named(self.faults()) {
-            profile.pair(seed, &mut plan.schedule);
+        if let Some(profile) = profiles::FaultProfile::named(self.faults_spec()) {
+            profile.align_pairs(seed, &mut plan.schedule);
         }
         plan.lasting_keys = self.lasting_keys;
         plan.feeds = feeds;
         plan.balancer = self.topology.lb;
         plan.overlay = self.topology.overlay;
-        plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), Rules::from);
+        plan.disk_rules = self.disk_rules.map_or(plan.system.disk_rules(), DurabilityRules::from);
         match &mut plan.system {
             SystemPlan::ClusterFile(it) => {
                 it.cluster.usual.flush_after_setup |= self.flush_after_setup
@@ -541,15 +548,15 @@ impl PlanArgs {
 
     /// Describes the nodes' surroundings: topology, load balancer and spares. Spares are available
     /// unless `--spares 0` is given.
-    fn site<'a>(&self, topology: Option<&'a Topology>) -> Site<'a> {
-        Site { topology, balancer: self.topology.lb, spares: self.spares != Some(0) }
+    fn fault_site<'a>(&self, topology: Option<&'a Topology>) -> DeploymentFeatures<'a> {
+        DeploymentFeatures { topology, balancer: self.topology.lb, spares: self.spares != Some(0) }
     }
 
     /// Applies the cluster file named on the command line, if any, to an existing plan.
     ///
     /// # Errors
     /// A usage error if the named system is not a cluster file or is incompatible with the plan.
-    pub(crate) fn adapt(&self, plan: Plan) -> Result<Plan> {
+    pub(crate) fn apply_system_override(&self, plan: Plan) -> Result<Plan> {
         match self.system.as_deref() {
             Some(file) if is_cluster_file(file) => with_cluster_file(plan, Path::new(file)),
             Some(system) => Err(usage(

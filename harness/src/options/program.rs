@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
-use super::plan::of_words_and_program;
-use crate::image::{Unpacked, users};
+use super::plan::plan_and_program_from_args;
+use crate::image::{CachedImage, users};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
-use crate::systems::program::{Candidate, Program};
+use crate::systems::program::{ProgramCandidate, TestedProgram};
 
 /// The option, as each command takes it.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -26,8 +26,8 @@ impl ProgramArgs {
     ///
     /// # Errors
     /// A usage error if the program cannot be tested as `system`.
-    pub(crate) fn of(&self, system: &SystemPlan) -> Result<Option<Program>> {
-        self.program.as_deref().map(|path| Program::named(path, system)).transpose()
+    pub(crate) fn named_program(&self, system: &SystemPlan) -> Result<Option<TestedProgram>> {
+        self.program.as_deref().map(|path| TestedProgram::from_user_path(path, system)).transpose()
     }
 
     /// Returns the program to pass to a run: `--program`, or else the cluster file's unpacked
@@ -35,18 +35,18 @@ impl ProgramArgs {
     ///
     /// # Errors
     /// A usage error if the program is unavailable or cannot be tested.
-    pub(crate) fn to_run(&self, system: &SystemPlan) -> Result<Option<Program>> {
-        let program = match self.of(system)? {
-            None if system.has_image() => Program::usual(system).map(Some),
+    pub(crate) fn program_for_run(&self, system: &SystemPlan) -> Result<Option<TestedProgram>> {
+        let program = match self.named_program(system)? {
+            None if system.has_image() => TestedProgram::default_for(system).map(Some),
             named => Ok(named),
         }?;
-        let image = program.as_ref().and_then(|program| Unpacked::at(&program.path));
-        if let Some(Unpacked { image, .. }) = image
+        let image = program.as_ref().and_then(|program| CachedImage::from_dir(&program.path));
+        if let Some(CachedImage { image, .. }) = image
             && image.config.starts_as_root()
-            && let Some(why) = users::refusal()
+            && let Some(why) = users::unavailable_reason()
         {
             let why = if why.is_empty() { why } else { format!(": {why}") };
-            stdout::note(&format!(
+            stdout::print_note(&format!(
                 "the image {} starts as root and will fail if it switches to another user, \
                  because your account cannot map additional user IDs{why}; run `squall doctor` to \
                  see how to fix this",
@@ -61,34 +61,34 @@ impl ProgramArgs {
     ///
     /// # Errors
     /// A usage error if a program cannot be tested or no run can use it.
-    pub(crate) fn of_runs(&self, runs: &[Vec<String>]) -> Result<Vec<Option<PathBuf>>> {
-        let candidate = self.program.as_deref().map(Candidate::at).transpose()?;
-        let mut refusal = None;
+    pub(crate) fn programs_for_runs(&self, runs: &[Vec<String>]) -> Result<Vec<Option<PathBuf>>> {
+        let candidate = self.program.as_deref().map(ProgramCandidate::from_path).transpose()?;
+        let mut first_error = None;
         let mut programs = Vec::new();
-        for words in runs {
-            let (plan, own) = of_words_and_program(words)?;
+        for args in runs {
+            let (plan, own) = plan_and_program_from_args(args)?;
             if let Some(own) = &own {
-                Program::named(own, &plan.system)?;
+                TestedProgram::from_user_path(own, &plan.system)?;
             }
             let candidate = candidate.as_ref().filter(|_| own.is_none());
             let program = match candidate.map(|candidate| candidate.for_system(&plan.system)) {
                 Some(Ok(program)) => Some(program.path),
                 Some(Err(error)) => {
-                    refusal.get_or_insert(error);
+                    first_error.get_or_insert(error);
                     None
                 }
                 None => None,
             };
             programs.push(program);
         }
-        match refusal {
-            Some(refusal) if programs.iter().all(Option::is_none) => Err(refusal),
+        match first_error {
+            Some(first_error) if programs.iter().all(Option::is_none) => Err(first_error),
             _ => Ok(programs),
         }
     }
 }
 
 /// Formats `program` as a `--program=` argument. Non-UTF-8 paths have been rejected earlier.
-pub(crate) fn word(program: &Path) -> String {
+pub(crate) fn program_arg(program: &Path) -> String {
     format!("--program={}", program.display())
 }

@@ -6,10 +6,10 @@ use anyhow::Result;
 
 use crate::exit::usage;
 use crate::plan::Plan;
-use crate::plan::upgrade::{Upgrade, add_restarts};
-use crate::results::RunFolder;
+use crate::plan::upgrade::{RollingUpgrade, add_restarts};
+use crate::results::RunDirectory;
 use crate::systems::SystemPlan;
-use crate::systems::program::Program;
+use crate::systems::program::TestedProgram;
 
 /// The options, as each command takes them whose runs have them.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -31,7 +31,7 @@ impl UpgradeArgs {
     ///
     /// # Errors
     /// A usage error if the program cannot be tested as `system`, or `--schema-bug` is unavailable.
-    pub(crate) fn of(&self, system: &SystemPlan) -> Result<Option<Upgrade>> {
+    pub(crate) fn resolve_upgrade(&self, system: &SystemPlan) -> Result<Option<RollingUpgrade>> {
         let Some(path) = &self.upgrade_from else { return Ok(None) };
         if self.schema_bug && !matches!(system, SystemPlan::Quorum(_)) {
             return Err(usage("`--schema-bug` only applies to the `quorum` store", ""));
@@ -42,43 +42,47 @@ impl UpgradeArgs {
                 "build Squall with `cargo build --release --features bugs`",
             ));
         }
-        let from = Program::named(path, system).map_err(|error| {
+        let from = TestedProgram::from_user_path(path, system).map_err(|error| {
             usage(format!("{error:#}").replace("--program", "--upgrade-from"), "")
         })?;
-        Ok(Some(Upgrade { from, schema_bug: self.schema_bug }))
+        Ok(Some(RollingUpgrade { from, schema_bug: self.schema_bug }))
     }
 
     /// Adds the rolling restarts of the upgrade to a generated plan.
     ///
     /// # Errors
     /// A usage error if the run is too short or the two versions are incompatible.
-    pub(crate) fn add_to(&self, plan: &mut Plan, program: Option<&Program>) -> Result<()> {
-        let Some(upgrade) = self.of(&plan.system)? else { return Ok(()) };
+    pub(crate) fn add_to_plan(
+        &self,
+        plan: &mut Plan,
+        program: Option<&TestedProgram>,
+    ) -> Result<()> {
+        let Some(upgrade) = self.resolve_upgrade(&plan.system)? else { return Ok(()) };
         let new = match program {
             Some(program) => program.version.clone(),
             // A store described by a cluster file may have no program, and hence no version.
-            None => plan.system.settings().usual_program().map(|it| it.1).unwrap_or_default(),
+            None => plan.system.settings().default_program().map(|it| it.1).unwrap_or_default(),
         };
-        let and_back = plan.system.settings().upgrades(&upgrade.from.version, &new);
-        let and_back = and_back.map_err(|why| usage(why, ""))?;
-        add_restarts(plan, and_back).map_err(|why| usage(why, ""))
+        let can_downgrade = plan.system.settings().check_upgrade(&upgrade.from.version, &new);
+        let can_downgrade = can_downgrade.map_err(|why| usage(why, ""))?;
+        add_restarts(plan, can_downgrade).map_err(|why| usage(why, ""))
     }
 
     /// Returns these options as arguments for `squall run`.
-    pub(crate) fn words(&self) -> Vec<String> {
-        let from = self.upgrade_from.as_deref().map(word);
+    pub(crate) fn to_run_args(&self) -> Vec<String> {
+        let from = self.upgrade_from.as_deref().map(upgrade_from_arg);
         from.into_iter().chain(self.schema_bug.then(|| "--schema-bug".to_owned())).collect()
     }
 }
 
-fn word(program: &Path) -> String {
+fn upgrade_from_arg(program: &Path) -> String {
     format!("--upgrade-from={}", program.display())
 }
 
 /// Returns the `squall run` arguments that repeat a saved run's upgrade, if it had one.
-pub(crate) fn words_of(folder: &RunFolder) -> Vec<String> {
-    let Ok(Some(upgrade)) = Upgrade::in_folder(folder) else { return Vec::new() };
+pub(crate) fn upgrade_args_for_replay(run_dir: &RunDirectory) -> Vec<String> {
+    let Ok(Some(upgrade)) = RollingUpgrade::from_run_dir(run_dir) else { return Vec::new() };
     let args =
         UpgradeArgs { upgrade_from: Some(upgrade.from.path), schema_bug: upgrade.schema_bug };
-    args.words()
+    args.to_run_args()
 }

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::results::{RunFolder, stored};
+use crate::results::{RunDirectory, versioned_json};
 
 /// Name of the format version field in `machine.json`.
-pub(crate) const MACHINE: &str = "squall_machine";
+pub(crate) const MACHINE_FORMAT_FIELD: &str = "squall_machine";
 
 /// Description of the host of a run, as stored in its `machine.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Machine {
+pub(crate) struct HostDescription {
     /// Build ID of the Squall executable that performed the run.
     pub(crate) squall: String,
     /// Kernel release, as printed by `uname -r`.
@@ -19,11 +19,11 @@ pub(crate) struct Machine {
     pub(crate) processors: usize,
 }
 
-impl Machine {
+impl HostDescription {
     /// Describes the host on which this process runs.
-    pub(crate) fn here() -> Machine {
+    pub(crate) fn current() -> HostDescription {
         let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        Machine {
+        HostDescription {
             squall: crate::build::ID.into(),
             kernel: kernel.trim().into(),
             architecture: std::env::consts::ARCH.into(),
@@ -32,12 +32,12 @@ impl Machine {
     }
 
     /// Reads the host description from a run directory, if it has a valid one.
-    pub(crate) fn of_run(folder: &RunFolder) -> Option<Machine> {
-        stored::read(&folder.machine(), MACHINE).ok()?
+    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<HostDescription> {
+        versioned_json::read(&run_dir.machine(), MACHINE_FORMAT_FIELD).ok()?
     }
 
     /// Returns one phrase for each property in which this host differs from the host of `run`.
-    pub(crate) fn differences(&self, run: &Machine) -> Vec<String> {
+    pub(crate) fn differences(&self, run: &HostDescription) -> Vec<String> {
         let facts = [
             ("Squall", &self.squall, &run.squall),
             ("kernel", &self.kernel, &run.kernel),

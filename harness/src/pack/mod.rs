@@ -12,28 +12,28 @@ mod write;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::machine::{MACHINE, Machine};
-pub(crate) use self::read::{Unpacked, is_packed, unpack};
+pub(crate) use self::machine::{HostDescription, MACHINE_FORMAT_FIELD};
+pub(crate) use self::read::{UnpackedRun, is_packed, unpack};
 pub(crate) use self::write::pack;
 
 /// Version of the manifest format.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 /// File name of the manifest, inside the archive's run directory.
-const LIST: &str = "pack.json";
+const MANIFEST_FILE: &str = "pack.json";
 
 /// The list of files in a packed run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct List {
+struct PackManifest {
     squall_pack: u32,
     /// Name of the run directory.
     run: String,
     /// Files in order of importance, so that a truncated archive keeps the most important ones.
-    files: Vec<Entry>,
+    files: Vec<PackedFile>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Entry {
+struct PackedFile {
     /// Path relative to the run directory.
     name: String,
     bytes: u64,

@@ -10,10 +10,10 @@ use anyhow::{Context, Result};
 use flate2::read::GzDecoder;
 use tar::Archive;
 
-use super::{FORMAT, LIST, List};
+use super::{FORMAT_VERSION, MANIFEST_FILE, PackManifest};
 use crate::codec;
 use crate::exit::usage;
-use crate::results::RunFolder;
+use crate::results::RunDirectory;
 use crate::systems::program::sha256;
 
 /// Limits on the unpacked bytes and files, as protection against decompression bombs.
@@ -21,14 +21,14 @@ const BYTES_MAX: u64 = 8 << 30;
 const FILES_MAX: usize = 10_000;
 
 /// Size limit for the manifest.
-const LIST_BYTES_MAX: u64 = 16 << 20;
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// The directory of an unpacked run, and the problems found in its archive.
 #[derive(Debug)]
-pub(crate) struct Unpacked {
-    pub(crate) folder: RunFolder,
+pub(crate) struct UnpackedRun {
+    pub(crate) run_dir: RunDirectory,
     /// One message for each problem with missing, damaged or skipped files.
-    pub(crate) faults: Vec<String>,
+    pub(crate) problems: Vec<String>,
 }
 
 /// Returns true if the file is a gzipped tar archive, as [`super::pack`] and `squall serve` write.
@@ -44,58 +44,62 @@ pub(crate) fn is_packed(path: &Path) -> bool {
 ///
 /// # Errors
 /// A usage error if the archive has neither a plan nor a history, or is from a newer Squall.
-pub(crate) fn unpack(file: &Path, out: &Path) -> Result<Unpacked> {
-    let refuse = |what: String| usage(format!("{}: {what}", file.display()), "");
-    let opened =
-        File::open(file).map_err(|error| refuse(format!("cannot read the archive: {error}")))?;
+pub(crate) fn unpack(file: &Path, out: &Path) -> Result<UnpackedRun> {
+    let archive_error = |what: String| usage(format!("{}: {what}", file.display()), "");
+    let opened = File::open(file)
+        .map_err(|error| archive_error(format!("cannot read the archive: {error}")))?;
     let mut archive = Archive::new(GzDecoder::new(BufReader::new(opened)));
-    let mut unpacking = Unpacking::default();
-    let ended = unpacking.take_all(&mut archive, out);
-    if let Some(list) = unpacking.list.as_ref().filter(|list| list.squall_pack > FORMAT) {
-        let format = list.squall_pack;
-        unpacking.discard();
+    let mut extractor = RunExtractor::default();
+    let extracted = extractor.extract_all(&mut archive, out);
+    if let Some(manifest) =
+        extractor.manifest.as_ref().filter(|manifest| manifest.squall_pack > FORMAT_VERSION)
+    {
+        let format = manifest.squall_pack;
+        extractor.discard();
         let message = format!(
             "the archive was written by a newer version of Squall (format {format}; this \
-                 version reads format {FORMAT})"
+                 version reads format {FORMAT_VERSION})"
         );
-        return Err(refuse(message));
+        return Err(archive_error(message));
     }
-    if let Some(folder) = unpacking.again.take() {
-        return Ok(Unpacked { folder, faults: Vec::new() });
+    if let Some(run_dir) = extractor.existing_dir.take() {
+        return Ok(UnpackedRun { run_dir, problems: Vec::new() });
     }
-    let Some(folder) = unpacking.folder.clone() else {
-        let why = ended.err().map(|error| format!(": {error:#}")).unwrap_or_default();
-        return Err(refuse(format!("this file is not an archive written by `squall pack`{why}")));
+    let Some(run_dir) = extractor.run_dir.clone() else {
+        let why = extracted.err().map(|error| format!(": {error:#}")).unwrap_or_default();
+        return Err(archive_error(format!(
+            "this file is not an archive written by `squall pack`{why}"
+        )));
     };
-    if let Err(error) = ended {
-        unpacking.faults.push(format!("the archive is truncated or corrupt: {error:#}"));
+    if let Err(error) = extracted {
+        extractor.problems.push(format!("the archive is truncated or corrupt: {error:#}"));
     }
-    unpacking.compare(&folder);
-    if ![folder.plan(), folder.replay(), folder.history()].iter().any(|path| path.is_file()) {
-        unpacking.discard();
-        return Err(refuse("the archive contains neither a plan nor a history".into()));
+    extractor.verify_files(&run_dir);
+    if ![run_dir.plan(), run_dir.replay(), run_dir.history()].iter().any(|path| path.is_file()) {
+        extractor.discard();
+        return Err(archive_error("the archive contains neither a plan nor a history".into()));
     }
-    Ok(Unpacked { folder, faults: unpacking.faults })
+    Ok(UnpackedRun { run_dir, problems: extractor.problems })
 }
 
 #[derive(Debug, Default)]
-struct Unpacking {
-    list: Option<List>,
-    folder: Option<RunFolder>,
+struct RunExtractor {
+    manifest: Option<PackManifest>,
+    run_dir: Option<RunDirectory>,
     /// The directory into which the same archive was unpacked earlier, if any.
-    again: Option<RunFolder>,
-    faults: Vec<String>,
+    existing_dir: Option<RunDirectory>,
+    problems: Vec<String>,
     bytes: u64,
-    files: usize,
+    n_files: usize,
 }
 
-impl Unpacking {
-    fn take_all(&mut self, archive: &mut Archive<impl Read>, out: &Path) -> Result<()> {
+impl RunExtractor {
+    fn extract_all(&mut self, archive: &mut Archive<impl Read>, out: &Path) -> Result<()> {
         for entry in archive.entries().context("cannot read the archive")? {
             let mut entry = entry.context("cannot read the archive")?;
             let path = entry.path().context("cannot read the archive")?.into_owned();
-            let Some((run, name)) = inside(&path) else {
-                self.faults.push(format!(
+            let Some((run, name)) = split_entry_path(&path) else {
+                self.problems.push(format!(
                     "skipped `{}`: the path is outside the run directory",
                     path.display()
                 ));
@@ -105,64 +109,70 @@ impl Unpacking {
                 continue;
             }
             if !entry.header().entry_type().is_file() {
-                self.faults.push(format!("skipped `{}`: not a regular file", name.display()));
+                self.problems.push(format!("skipped `{}`: not a regular file", name.display()));
                 continue;
             }
-            if name == Path::new(LIST) {
+            if name == Path::new(MANIFEST_FILE) {
                 let mut text = String::new();
                 entry
-                    .take(LIST_BYTES_MAX)
+                    .take(MANIFEST_BYTES_MAX)
                     .read_to_string(&mut text)
                     .context("cannot read the archive's file list")?;
-                let list: List =
+                let manifest: PackManifest =
                     codec::from_json(&text).context("cannot read the archive's file list")?;
-                if list.squall_pack > FORMAT {
-                    self.list = Some(list);
+                if manifest.squall_pack > FORMAT_VERSION {
+                    self.manifest = Some(manifest);
                     return Ok(());
                 }
-                if let Some(there) = unpacked_before(&out.join(&run), &text) {
-                    self.again = Some(there);
+                if let Some(existing) = find_earlier_copy(&out.join(&run), &text) {
+                    self.existing_dir = Some(existing);
                     return Ok(());
                 }
-                self.list = Some(list);
-                self.write(out, &run, &name, &mut text.as_bytes())?;
+                self.manifest = Some(manifest);
+                self.extract_file(out, &run, &name, &mut text.as_bytes())?;
                 continue;
             }
-            self.write(out, &run, &name, &mut entry)?;
+            self.extract_file(out, &run, &name, &mut entry)?;
         }
         Ok(())
     }
 
     /// Extracts one file. A truncated file is kept, because a partial history can still be checked.
-    fn write(&mut self, out: &Path, run: &str, name: &Path, from: &mut dyn Read) -> Result<()> {
-        if self.folder.is_none() {
-            self.folder = Some(RunFolder::create_named(out, run)?);
+    fn extract_file(
+        &mut self,
+        out: &Path,
+        run: &str,
+        name: &Path,
+        from: &mut dyn Read,
+    ) -> Result<()> {
+        if self.run_dir.is_none() {
+            self.run_dir = Some(RunDirectory::create_named(out, run)?);
         }
-        let root = self.folder.as_ref().expect("it was made above").root();
-        self.files += 1;
-        anyhow::ensure!(self.files <= FILES_MAX, "the archive has more than {FILES_MAX} files");
+        let root = self.run_dir.as_ref().expect("it was made above").root();
+        self.n_files += 1;
+        anyhow::ensure!(self.n_files <= FILES_MAX, "the archive has more than {FILES_MAX} files");
         let to = root.join(name);
         let parent = to.parent().unwrap_or(root);
         fs::create_dir_all(parent)
             .with_context(|| format!("cannot create {}", parent.display()))?;
         let file = OpenOptions::new().write(true).create_new(true).open(&to);
         let mut file = file.with_context(|| format!("cannot write {}", to.display()))?;
-        let left = BYTES_MAX - self.bytes;
-        let copied = io::copy(&mut from.take(left), &mut file)
+        let remaining = BYTES_MAX - self.bytes;
+        let copied = io::copy(&mut from.take(remaining), &mut file)
             .with_context(|| format!("cannot extract `{}`", name.display()))?;
         self.bytes += copied;
-        anyhow::ensure!(copied < left, "the archive's contents exceed {} GB", BYTES_MAX >> 30);
+        anyhow::ensure!(copied < remaining, "the archive's contents exceed {} GB", BYTES_MAX >> 30);
         Ok(())
     }
 
     /// Records the files that are missing, truncated or altered, compared with the manifest.
-    fn compare(&mut self, folder: &RunFolder) {
-        let Some(list) = &self.list else { return };
+    fn verify_files(&mut self, run_dir: &RunDirectory) {
+        let Some(manifest) = &self.manifest else { return };
         let mut wrong: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for entry in &list.files {
-            let path = folder.root().join(&entry.name);
+        for entry in &manifest.files {
+            let path = run_dir.root().join(&entry.name);
             // Names in the manifest are untrusted and may point outside the run directory.
-            let is_inside = inside(&Path::new("run").join(&entry.name)).is_some();
+            let is_inside = split_entry_path(&Path::new("run").join(&entry.name)).is_some();
             let length = fs::metadata(&path).map(|data| data.len()).ok().filter(|_| is_inside);
             let what = match length {
                 None => "missing",
@@ -172,19 +182,21 @@ impl Unpacking {
             };
             wrong.entry(what).or_default().push(&entry.name);
         }
-        self.faults.extend(wrong.iter().map(|(what, names)| format!("{what}: {}", some_of(names))));
+        self.problems.extend(
+            wrong.iter().map(|(what, names)| format!("{what}: {}", abbreviate_names(names))),
+        );
     }
 
     fn discard(&mut self) {
-        if let Some(folder) = self.folder.take() {
+        if let Some(run_dir) = self.run_dir.take() {
             // Best effort: a failure only leaves an unused directory behind.
-            let _ = fs::remove_dir_all(folder.root());
+            let _ = fs::remove_dir_all(run_dir.root());
         }
     }
 }
 
 /// Joins the first five names and appends the number of remaining ones.
-fn some_of(names: &[&str]) -> String {
+fn abbreviate_names(names: &[&str]) -> String {
     const SHOWN: usize = 5;
     let shown = names[..names.len().min(SHOWN)].join(", ");
     match names.len().saturating_sub(SHOWN) {
@@ -195,7 +207,7 @@ fn some_of(names: &[&str]) -> String {
 
 /// Splits an archive path into the run's name and the rest. Returns `None` if the path is absolute,
 /// contains `..` or has only one component.
-fn inside(path: &Path) -> Option<(String, PathBuf)> {
+fn split_entry_path(path: &Path) -> Option<(String, PathBuf)> {
     let mut parts = Vec::new();
     for component in path.components() {
         match component {
@@ -209,15 +221,15 @@ fn inside(path: &Path) -> Option<(String, PathBuf)> {
 }
 
 /// Returns `dir` as a run if it has the same manifest, and its plans and history are complete.
-fn unpacked_before(folder: &Path, list: &str) -> Option<RunFolder> {
-    let there = codec::read_file(folder.join(LIST)).ok()?;
-    let files: List = codec::from_json(list).ok()?;
-    let is_whole = |entry: &super::Entry| {
-        fs::metadata(folder.join(&entry.name)).is_ok_and(|data| data.len() == entry.bytes)
+fn find_earlier_copy(dir: &Path, manifest: &str) -> Option<RunDirectory> {
+    let existing = codec::read_file(dir.join(MANIFEST_FILE)).ok()?;
+    let files: PackManifest = codec::from_json(manifest).ok()?;
+    let is_complete = |entry: &super::PackedFile| {
+        fs::metadata(dir.join(&entry.name)).is_ok_and(|data| data.len() == entry.bytes)
     };
-    let is_needed = |entry: &&super::Entry| {
+    let is_needed = |entry: &&super::PackedFile| {
         ["plan.json", "replay.json", "history.jsonl"].contains(&entry.name.as_str())
     };
-    let is_there = there == list && files.files.iter().filter(is_needed).all(is_whole);
-    is_there.then(|| RunFolder::at(folder))
+    let is_reusable = existing == manifest && files.files.iter().filter(is_needed).all(is_complete);
+    is_reusable.then(|| RunDirectory::from_path(dir))
 }

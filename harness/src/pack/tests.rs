@@ -11,74 +11,76 @@ use tar::{Builder, EntryType, Header};
 use tempfile::TempDir;
 
 use super::*;
-use crate::exit::{USAGE, of_error};
-use crate::results::RunFolder;
+use crate::exit::{USAGE, code_for_error};
+use crate::results::RunDirectory;
 
 /// Creates and packs a run with a long history that compresses poorly.
-fn packed() -> (TempDir, RunFolder, PathBuf) {
+fn packed_run() -> (TempDir, RunDirectory, PathBuf) {
     let home = tempfile::tempdir().unwrap();
-    let folder = RunFolder::create(&home.path().join("results"), "raft", 7).unwrap();
+    let run = RunDirectory::create(&home.path().join("results"), "raft", 7).unwrap();
     let noise: String = (0..40_000u64)
         .map(|number| format!("{:x}\n", number.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
         .collect();
     for (path, text) in [
-        (folder.plan(), "{}"),
-        (folder.history(), noise.as_str()),
-        (folder.binary_history(), "bytes"),
-        (folder.verdict(), "{}"),
+        (run.plan(), "{}"),
+        (run.history(), noise.as_str()),
+        (run.binary_history(), "bytes"),
+        (run.verdict(), "{}"),
     ] {
         fs::write(path, text).unwrap();
     }
-    let node = folder.node("n1");
+    let node = run.node("n1");
     node.create().unwrap();
     fs::write(node.trace(), "a trace").unwrap();
     fs::write(node.data().join("wal"), "much data").unwrap();
     let file = home.path().join("run.tar.gz");
-    let bytes = pack(&folder, &file).unwrap();
+    let bytes = pack(&run, &file).unwrap();
     assert_eq!(bytes, fs::metadata(&file).unwrap().len());
-    (home, folder, file)
+    (home, run, file)
 }
 
 #[test]
-fn a_run_travels_without_the_data_of_its_nodes() {
-    let (home, folder, file) = packed();
+fn a_run_is_packed_without_the_data_directories_of_its_nodes() {
+    let (home, run, file) = packed_run();
     assert!(is_packed(&file));
-    assert!(!is_packed(&folder.history()));
+    assert!(!is_packed(&run.history()));
     let out = home.path().join("elsewhere");
-    let there = unpack(&file, &out).unwrap();
-    assert_eq!(there.faults, Vec::<String>::new());
-    assert_eq!(there.folder.name(), folder.name());
-    let same = |of: fn(&RunFolder) -> PathBuf| {
-        assert_eq!(fs::read(of(&folder)).unwrap(), fs::read(of(&there.folder)).unwrap());
+    let unpacked = unpack(&file, &out).unwrap();
+    assert_eq!(unpacked.problems, Vec::<String>::new());
+    assert_eq!(unpacked.run_dir.name(), run.name());
+    let assert_same = |path_of: fn(&RunDirectory) -> PathBuf| {
+        assert_eq!(fs::read(path_of(&run)).unwrap(), fs::read(path_of(&unpacked.run_dir)).unwrap());
     };
-    same(RunFolder::history);
-    same(|folder| folder.node("n1").trace());
-    assert!(!there.folder.node("n1").data().exists() && !there.folder.binary_history().exists());
-    assert_eq!(unpack(&file, &out).unwrap().folder, there.folder, "it is there already");
+    assert_same(RunDirectory::history);
+    assert_same(|run| run.node("n1").trace());
+    assert!(
+        !unpacked.run_dir.node("n1").data().exists() && !unpacked.run_dir.binary_history().exists()
+    );
+    assert_eq!(unpack(&file, &out).unwrap().run_dir, unpacked.run_dir, "it is there already");
 }
 
 #[test]
-fn of_a_file_that_was_cut_off_the_first_part_is_used() {
-    let (home, folder, file) = packed();
-    let whole = fs::read(&file).unwrap();
-    fs::write(&file, &whole[..whole.len() / 2]).unwrap();
-    let there = unpack(&file, &home.path().join("elsewhere")).unwrap();
-    let faults = there.faults.join("\n");
+fn a_truncated_archive_is_unpacked_as_far_as_possible() {
+    let (home, run, file) = packed_run();
+    let bytes = fs::read(&file).unwrap();
+    fs::write(&file, &bytes[..bytes.len() / 2]).unwrap();
+    let unpacked = unpack(&file, &home.path().join("elsewhere")).unwrap();
+    let faults = unpacked.problems.join("\n");
     let missing = "missing: nodes/n1/trace.jsonl";
-    for words in ["truncated or corrupt", "truncated: history.jsonl", missing] {
-        assert!(faults.contains(words), "{words}: {faults}");
+    for expected in ["truncated or corrupt", "truncated: history.jsonl", missing] {
+        assert!(faults.contains(expected), "{expected}: {faults}");
     }
-    let (all, part) = (fs::read(folder.history()).unwrap(), there.folder.history());
+    let (all, part) = (fs::read(run.history()).unwrap(), unpacked.run_dir.history());
     let part = fs::read(part).unwrap();
     assert!(part.len() > 1_000 && all.starts_with(&part));
-    fs::write(&file, &whole[..40]).unwrap();
+    fs::write(&file, &bytes[..40]).unwrap();
     assert!(!is_packed(&file));
 }
 
 /// Writes a gzipped tar archive of `entries`, each a path, a type and a content or link target.
-fn archive(at: &Path, entries: &[(&str, EntryType, &str)]) {
+fn write_archive(file: &Path, entries: &[(&str, EntryType, &str)]) {
     let mut archive =
-        Builder::new(GzEncoder::new(fs::File::create(at).unwrap(), Compression::fast()));
+        Builder::new(GzEncoder::new(fs::File::create(file).unwrap(), Compression::fast()));
     for (path, kind, text) in entries {
         let mut header = Header::new_gnu();
         header.set_entry_type(*kind);
@@ -95,10 +97,10 @@ fn archive(at: &Path, entries: &[(&str, EntryType, &str)]) {
 }
 
 #[test]
-fn nothing_is_written_outside_of_the_folder() {
+fn nothing_is_written_outside_the_output_directory() {
     let home = tempfile::tempdir().unwrap();
     let (file, out) = (home.path().join("evil.tar.gz"), home.path().join("deep/results"));
-    archive(
+    write_archive(
         &file,
         &[
             ("run/plan.json", EntryType::Regular, "{}"),
@@ -110,22 +112,22 @@ fn nothing_is_written_outside_of_the_folder() {
             ("alone", EntryType::Regular, "x"),
         ],
     );
-    let there = unpack(&file, &out).unwrap();
-    assert_eq!(there.faults.len(), 5, "{:?}", there.faults);
+    let unpacked = unpack(&file, &out).unwrap();
+    assert_eq!(unpacked.problems.len(), 5, "{:?}", unpacked.problems);
     assert!(!home.path().join("escaped").exists() && !home.path().join("deep/escaped").exists());
     assert!(!Path::new("/tmp/squall-escaped").exists());
     let at_home: Vec<_> = fs::read_dir(home.path()).unwrap().flatten().collect();
     assert_eq!(at_home.len(), 2, "the archive and the results: {at_home:?}");
-    assert!(there.folder.root().join("door").is_dir(), "a folder, not the link");
+    assert!(unpacked.run_dir.root().join("door").is_dir(), "a folder, not the link");
 }
 
 #[test]
-fn what_was_altered_or_made_by_others_is_said() {
-    let (home, _, file) = packed();
+fn altered_newer_and_unrelated_archives_are_reported() {
+    let (home, _, file) = packed_run();
     let mut tar = Vec::new();
     GzDecoder::new(fs::File::open(&file).unwrap()).read_to_end(&mut tar).unwrap();
-    let place = tar.windows(7).position(|bytes| bytes == b"a trace").unwrap();
-    tar[place] = b'b';
+    let offset = tar.windows(7).position(|bytes| bytes == b"a trace").unwrap();
+    tar[offset] = b'b';
     let save = |tar: &[u8]| {
         let mut file = GzEncoder::new(fs::File::create(&file).unwrap(), Compression::fast());
         file.write_all(tar).unwrap();
@@ -133,16 +135,16 @@ fn what_was_altered_or_made_by_others_is_said() {
     };
     save(&tar);
     let out = home.path().join("elsewhere");
-    let there = unpack(&file, &out).unwrap();
-    assert_eq!(there.faults, ["altered: nodes/n1/trace.jsonl"]);
+    let unpacked = unpack(&file, &out).unwrap();
+    assert_eq!(unpacked.problems, ["altered: nodes/n1/trace.jsonl"]);
 
     let list = r#"{"squall_pack": 9, "run": "r", "files": []}"#;
-    archive(&file, &[("r/pack.json", EntryType::Regular, list)]);
+    write_archive(&file, &[("r/pack.json", EntryType::Regular, list)]);
     let newer = unpack(&file, &out).unwrap_err();
     assert!(newer.to_string().contains("a newer version of Squall (format 9"), "{newer:#}");
-    archive(&file, &[("photos/cat.jpg", EntryType::Regular, "a cat")]);
-    let foreign = unpack(&file, &out).unwrap_err();
-    assert_eq!(of_error(&foreign), USAGE);
-    assert!(foreign.to_string().contains("neither a plan nor a history"), "{foreign:#}");
+    write_archive(&file, &[("photos/cat.jpg", EntryType::Regular, "a cat")]);
+    let unrelated = unpack(&file, &out).unwrap_err();
+    assert_eq!(code_for_error(&unrelated), USAGE);
+    assert!(unrelated.to_string().contains("neither a plan nor a history"), "{unrelated:#}");
     assert_eq!(fs::read_dir(&out).unwrap().count(), 1, "nothing else is left there");
 }

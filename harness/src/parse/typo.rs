@@ -4,13 +4,13 @@ use squall_nemeses::FAULTS;
 use strsim::levenshtein;
 
 /// Synonyms of Squall's verdict names, which edit distance would not find.
-const SAME: [(&str, &[&str]); 2] = [
+const VERDICT_SYNONYMS: [(&str, &[&str]); 2] = [
     ("invalid", &["fail", "failed", "fails", "failure", "broken", "bad", "violation"]),
     ("valid", &["pass", "passed", "passes", "ok", "good", "success"]),
 ];
 
 /// Other common names for Squall's fault kinds.
-const FAULTS_ELSEWHERE: [(&str, &[&str]); 9] = [
+const FAULT_SYNONYMS: [(&str, &[&str]); 9] = [
     ("kill", &["crash", "restart", "stop", "terminate", "sigkill"]),
     ("pause", &["freeze", "hang", "suspend", "sigstop", "stall"]),
     ("partition", &["split", "netsplit", "isolate", "isolation", "network", "split-brain"]),
@@ -27,35 +27,39 @@ const DISTANCE_MAX: usize = 3;
 
 /// Replaces the list of allowed words in `error` with the most likely one. Candidates are the fault
 /// kinds, the words quoted in `error`, and `candidates`.
-pub(crate) fn suggested<'a>(error: &str, others: impl IntoIterator<Item = &'a str>) -> String {
-    suggested_within(DISTANCE_MAX, error, others)
+pub(crate) fn with_suggestion<'a>(
+    error: &str,
+    candidates: impl IntoIterator<Item = &'a str>,
+) -> String {
+    with_suggestion_within(DISTANCE_MAX, error, candidates)
 }
 
 /// Like `with_suggestion`, but with a given maximum edit distance.
-pub(crate) fn suggested_within<'a>(
+pub(crate) fn with_suggestion_within<'a>(
     distance_max: usize,
     error: &str,
-    others: impl IntoIterator<Item = &'a str>,
+    candidates: impl IntoIterator<Item = &'a str>,
 ) -> String {
     // These errors quote a word that is spelt correctly.
     if ["missing field `", "duplicate field `", "duplicate key"].iter().any(|it| error.contains(it))
     {
         return error.to_owned();
     }
-    let quoted = quoted(error);
+    let quoted = quoted_words(error);
     let Some(wrong) = quoted.first() else { return error.to_owned() };
-    let is_meant =
-        |(word, same): &&(&str, &[&str])| same.contains(wrong) && quoted[1..].contains(word);
-    if let Some((word, _)) = SAME.iter().find(is_meant) {
-        return said(error, wrong, word);
+    let is_meant = |(word, synonyms): &&(&str, &[&str])| {
+        synonyms.contains(wrong) && quoted[1..].contains(word)
+    };
+    if let Some((word, _)) = VERDICT_SYNONYMS.iter().find(is_meant) {
+        return head(error, wrong, word);
     }
-    let is_named = |(_, same): &&(&str, &[&str])| same.contains(wrong);
+    let is_named = |(_, synonyms): &&(&str, &[&str])| synonyms.contains(wrong);
     let is_fault = error.contains("unknown fault");
-    if let Some((word, _)) = FAULTS_ELSEWHERE.iter().find(is_named).filter(|_| is_fault) {
-        return said(error, wrong, word);
+    if let Some((word, _)) = FAULT_SYNONYMS.iter().find(is_named).filter(|_| is_fault) {
+        return head(error, wrong, word);
     }
     let names = FAULTS.iter().map(|info| info.name);
-    let names = names.chain(others);
+    let names = names.chain(candidates);
     // If more than two thirds of the letters differ, it is a different word rather than a typo.
     let near = |word: &'_ str| {
         let edits = levenshtein(wrong, word);
@@ -66,42 +70,42 @@ pub(crate) fn suggested_within<'a>(
     let nearest = listed.min_by_key(|word| levenshtein(wrong, word));
     let named = names.filter(|word| near(word)).min_by_key(|word| levenshtein(wrong, word));
     let Some(meant) = nearest.or(named) else { return error.to_owned() };
-    said(error, wrong, meant)
+    head(error, wrong, meant)
 }
 
 /// Cuts `error` after the word `wrong`, dropping its list of allowed words, and suggests
 /// `suggestion`.
-fn said(error: &str, wrong: &str, meant: &str) -> String {
+fn head(error: &str, wrong: &str, suggestion: &str) -> String {
     let end = error.find(wrong).map_or(error.len(), |at| at + wrong.len() + 1);
     let said = error.get(..end).unwrap_or(error).trim_end_matches([',', ';', ' ']);
-    format!("{said}; did you mean `{meant}`?")
+    format!("{said}; did you mean `{suggestion}`?")
 }
 
 /// Prefixes the error of the check named `check` with the line and column of the word that it
 /// quotes, and adds a suggestion as [`with_suggestion`] does.
-pub(crate) fn placed<'a>(
+pub(crate) fn with_position<'a>(
     text: &str,
     check: &str,
     error: &str,
-    others: impl IntoIterator<Item = &'a str>,
+    candidates: impl IntoIterator<Item = &'a str>,
 ) -> String {
     let begin = text.find(check).unwrap_or(0);
     let what = error.rsplit("`run`: ").next().unwrap_or(error);
-    let word = quoted(what).first().map(|word| (*word).to_owned());
+    let word = quoted_words(what).first().map(|word| (*word).to_owned());
     let at = word.and_then(|word| text[begin..].find(&word)).map_or(begin, |at| begin + at);
     let before = &text[..at];
     let line = before.matches('\n').count() + 1;
     let column = before.chars().rev().take_while(|char| *char != '\n').count() + 1;
     let about = error.strip_suffix(what).unwrap_or_default();
     // Outside of `run`, the first quoted word is the name of the check, which is never a typo.
-    let what = if about.is_empty() { what.to_owned() } else { suggested(what, others) };
+    let what = if about.is_empty() { what.to_owned() } else { with_suggestion(what, candidates) };
     format!("line {line}, column {column}: {about}{what}")
 }
 
 /// Returns the words in `text` that are enclosed in backticks, or else in single quotes.
-fn quoted(text: &str) -> Vec<&str> {
-    let mark = if text.contains('`') { '`' } else { '\'' };
-    text.split(mark).skip(1).step_by(2).collect()
+fn quoted_words(text: &str) -> Vec<&str> {
+    let delimiter = if text.contains('`') { '`' } else { '\'' };
+    text.split(delimiter).skip(1).step_by(2).collect()
 }
 
 #[cfg(test)]
@@ -111,18 +115,18 @@ mod tests {
     #[test]
     fn a_short_word_is_not_corrected_to_an_unrelated_short_word() {
         for error in ["invalid time `3x`", "unknown bug `nope`", "unknown demo `to`"] {
-            assert_eq!(suggested(error, []), error);
+            assert_eq!(with_suggestion(error, []), error);
         }
-        assert!(suggested("unknown fault `cup`", []).ends_with("did you mean `cpu`?"));
+        assert!(with_suggestion("unknown fault `cup`", []).ends_with("did you mean `cpu`?"));
     }
 
     #[test]
-    fn what_others_call_a_fault_leads_to_ours() {
-        for (ours, names) in FAULTS_ELSEWHERE {
+    fn a_fault_synonym_suggests_squalls_name() {
+        for (ours, names) in FAULT_SYNONYMS {
             assert!(FAULTS.iter().any(|info| info.name == ours), "{ours}");
             for name in names {
-                let said = suggested(&format!("unknown fault `{name}`"), []);
-                assert!(said.ends_with(&format!("did you mean `{ours}`?")), "{said}");
+                let message = with_suggestion(&format!("unknown fault `{name}`"), []);
+                assert!(message.ends_with(&format!("did you mean `{ours}`?")), "{message}");
             }
         }
     }
@@ -131,21 +135,21 @@ mod tests {
     fn the_name_of_a_check_is_not_corrected() {
         let error = "check `one`: `runs` is 0";
         assert_eq!(
-            placed("name = 'one'", "one", error, ["none"]),
+            with_position("name = 'one'", "one", error, ["none"]),
             format!("line 1, column 9: {error}")
         );
     }
 
     #[test]
-    fn what_is_like_nothing_known_gets_no_guess() {
+    fn a_dissimilar_word_gets_no_suggestion() {
         assert_eq!(
-            suggested("unknown system `postgres`; choose", ["raft"]),
+            with_suggestion("unknown system `postgres`; choose", ["raft"]),
             "unknown system `postgres`; choose"
         );
-        assert_eq!(suggested("missing field `name`", ["rate"]), "missing field `name`");
-        assert_eq!(suggested("no word", []), "no word");
+        assert_eq!(with_suggestion("missing field `name`", ["rate"]), "missing field `name`");
+        assert_eq!(with_suggestion("no word", []), "no word");
         assert_eq!(
-            suggested("unknown system `rafd`; choose", ["quorum", "raft"]),
+            with_suggestion("unknown system `rafd`; choose", ["quorum", "raft"]),
             "unknown system `rafd`; did you mean `raft`?"
         );
     }

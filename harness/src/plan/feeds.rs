@@ -10,13 +10,13 @@ use crate::systems::SystemPlan;
 pub(crate) const FEEDS_MAX: u32 = 100;
 
 /// Default number of change feeds. There are several, because one feed shows only some keys.
-const FEEDS_USUAL: u32 = 3;
+const FEEDS_DEFAULT: u32 = 3;
 
 /// History header field that lists the guarantees that the feeds do not give.
-const NOT_PROMISED: &str = "feeds";
+const DISCLAIMERS_FIELD: &str = "feeds";
 
 /// The entry for the `feed` workload in `squall list workloads`.
-pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
+pub(crate) const FEED_WORKLOAD: WorkloadInfo = WorkloadInfo {
     name: "feed",
     about: "clients read and write single keys while change feeds watch them; Squall disconnects \
         the feeds, slows them down and resumes them on other nodes",
@@ -25,33 +25,33 @@ pub(crate) const WORKLOAD: WorkloadInfo = WorkloadInfo {
 
 /// Returns the clients' actual workload and the number of feeds. A store that declares feed
 /// guarantees gets feeds in its default workload and in `mixed`.
-pub(crate) fn of_workload<'a>(
+pub(crate) fn resolve_workload_and_feeds<'a>(
     name: &'a str,
     feeds: Option<u32>,
     system: &SystemPlan,
-    is_usual: bool,
+    is_default: bool,
 ) -> (&'a str, u32) {
-    if name == WORKLOAD.name {
-        return ("register", feeds.unwrap_or(FEEDS_USUAL));
+    if name == FEED_WORKLOAD.name {
+        return ("register", feeds.unwrap_or(FEEDS_DEFAULT));
     }
     let declares = matches!(system, SystemPlan::ClusterFile(settings)
-        if settings.cluster.promises.has_feeds() && !settings.cluster.is_elsewhere());
-    let has_feeds = declares && (is_usual || name == MIXED);
-    (name, feeds.unwrap_or(if has_feeds { FEEDS_USUAL } else { 0 }))
+        if settings.cluster.promises.has_feeds() && !settings.cluster.is_existing_cluster());
+    let has_feeds = declares && (is_default || name == MIXED);
+    (name, feeds.unwrap_or(if has_feeds { FEEDS_DEFAULT } else { 0 }))
 }
 
 /// Returns the history header field for the feed guarantees that the cluster file disclaims.
-pub(super) fn not_promised(plan: &Plan) -> Option<(String, Value)> {
+pub(super) fn disclaimers_header_field(plan: &Plan) -> Option<(String, Value)> {
     let SystemPlan::ClusterFile(settings) = &plan.system else { return None };
-    let words = settings.cluster.promises.of_feeds().filter(|_| plan.feeds > 0)?;
-    Some((NOT_PROMISED.to_owned(), words.into()))
+    let disclaimers = settings.cluster.promises.feed_relaxations().filter(|_| plan.feeds > 0)?;
+    Some((DISCLAIMERS_FIELD.to_owned(), disclaimers.into()))
 }
 
 /// Checks that the system supports the plan's number of change feeds.
 ///
 /// # Errors
 /// A message that says what is missing.
-pub(super) fn fit(plan: &Plan) -> Result<(), String> {
+pub(super) fn validate_feeds(plan: &Plan) -> Result<(), String> {
     if plan.feeds == 0 {
         return Ok(());
     }
@@ -60,7 +60,7 @@ pub(super) fn fit(plan: &Plan) -> Result<(), String> {
     }
     let has_client = match &plan.system {
         SystemPlan::ClusterFile(settings) => {
-            settings.cluster.client.is_some() && !settings.cluster.is_elsewhere()
+            settings.cluster.client.is_some() && !settings.cluster.is_existing_cluster()
         }
         _ => false,
     };

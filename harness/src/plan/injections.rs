@@ -1,42 +1,42 @@
 //! Validates the injections of a hand-written plan, so that one that could only be skipped is
 //! rejected before the run starts.
 
-use squall_nemeses::{Asks, Capability, Ground};
+use squall_nemeses::{Capability, ClusterLayout, RoleQuery};
 
-use super::kinds::impossible;
+use super::kinds::unsupported_reason;
 use super::{Injection, Plan};
-use crate::plan::schedule::when::When;
+use crate::plan::schedule::trigger::FaultTrigger;
 
 impl Injection {
     /// Returns the information, such as the leader, that must be looked up to choose this
     /// injection's targets.
-    pub fn asks(&self) -> Asks {
+    pub fn required_lookups(&self) -> RoleQuery {
         match self.struck {
-            None => self.fault.asks(),
-            Some(_) => self.fault.asks_again(),
+            None => self.fault.role_query(),
+            Some(_) => self.fault.replay_role_query(),
         }
     }
 
     /// Checks this injection's fault, targets, trigger and timing against the plan.
-    pub(super) fn validate(&self, plan: &Plan, ground: Ground<'_>) -> Result<(), String> {
+    pub(super) fn validate(&self, plan: &Plan, ground: ClusterLayout<'_>) -> Result<(), String> {
         let kind = self.fault.kind();
-        if let Some(why) = impossible(self.fault.info(), &plan.system, plan.site()) {
+        if let Some(why) = unsupported_reason(self.fault.info(), &plan.system, plan.site()) {
             return Err(format!("{kind}: {why}"));
         }
         self.check_roles(plan).map_err(|error| format!("{kind}: {error}"))?;
         self.fault.validate(ground)?;
-        if let Some(struck) = &self.struck {
+        if let Some(targets) = &self.struck {
             let all = plan.node_names();
-            let stranger =
-                struck.nodes.iter().chain(&struck.spares).find(|node| !all.contains(node));
-            if let Some(stranger) = stranger {
+            let unknown =
+                targets.nodes.iter().chain(&targets.spares).find(|node| !all.contains(node));
+            if let Some(unknown) = unknown {
                 return Err(format!(
-                    "`struck`: unknown node `{stranger}`; the nodes are {}",
+                    "`struck`: unknown node `{unknown}`; the nodes are {}",
                     all.join(", ")
                 ));
             }
-            for (place, node) in struck.nodes.iter().enumerate() {
-                if struck.nodes[..place].contains(node) {
+            for (index, node) in targets.nodes.iter().enumerate() {
+                if targets.nodes[..index].contains(node) {
                     return Err(format!("`struck`: `{node}` is listed twice"));
                 }
             }
@@ -46,14 +46,15 @@ impl Injection {
         }
         let (from_ms, to_ms) =
             (plan.timing.warm_up_ms, plan.timing.warm_up_ms + plan.timing.storm_ms);
-        let storm = from_ms..=to_ms;
+        let fault_phase = from_ms..=to_ms;
         if self.for_ms == 0 && !self.fault.is_momentary() {
             return Err(format!(
                 "`for_ms` is 0, but a `{kind}` fault needs a duration so that its effect can be \
                  verified; set `for_ms` to at least 1"
             ));
         }
-        if !storm.contains(&self.at_ms) || !storm.contains(&self.at_ms.saturating_add(self.for_ms))
+        if !fault_phase.contains(&self.at_ms)
+            || !fault_phase.contains(&self.at_ms.saturating_add(self.for_ms))
         {
             return Err(format!(
                 "the fault must begin and end within the fault phase, which lasts from {from_ms} \
@@ -65,9 +66,10 @@ impl Injection {
 
     /// Checks that the targeted role, such as the leader, can exist in this system.
     fn check_roles(&self, plan: &Plan) -> Result<(), String> {
-        let asks = self.asks();
+        let lookups = self.required_lookups();
         let (capabilities, system) = (plan.system.capabilities(), plan.system.name());
-        match asks.needs().into_iter().find(|need| !capabilities.contains(need)) {
+        match lookups.required_capabilities().into_iter().find(|need| !capabilities.contains(need))
+        {
             Some(Capability::Replicas) => {
                 return Err(format!(
                     "the target is the coordinator of a key, but {system} has no coordinators"
@@ -81,12 +83,12 @@ impl Injection {
             None => {}
         }
         match &self.when {
-            None if asks.source => {
+            None if lookups.source => {
                 Err("the fault targets `source` (the node that triggered it) but has no trigger; \
                      add a `when` field, or change the target"
                     .into())
             }
-            Some(When::Operations { .. }) if asks.source => {
+            Some(FaultTrigger::Operations { .. }) if lookups.source => {
                 Err("the fault targets `source` (the node that triggered it), but the trigger \
                      `operations` does not occur on a specific node; change the target"
                     .into())

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use squall_checker::check::timeline::{self, Timeline};
 use squall_checker::history::History;
-use squall_checker::judge::timeline::{self, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
-use squall_nemeses::{Receipt, Struck};
+use squall_nemeses::{Receipt, RecordedTargets};
 
 use super::{Injection, Plan};
 use crate::codec;
@@ -21,38 +21,43 @@ impl Plan {
     /// Returns a plan that injects the faults in `history` into the same nodes, at the same times
     /// or triggers and in the same order. Faults that were not injected are omitted.
     pub fn replay(&self, history: &History) -> Plan {
-        let timeline = Timeline::of(history);
+        let timeline = Timeline::from_history(history);
         let began_ns = timeline.phase_began_ns("warm-up").unwrap_or(0);
         let by_id: BTreeMap<u64, &Injection> =
-            sorting::map(self.schedule.iter().map(|planned| (planned.id, planned)));
-        let again = |injected: &timeline::Injection| {
+            sorting::collect_map(self.schedule.iter().map(|planned| (planned.id, planned)));
+        let to_replayed = |injected: &timeline::InjectionRecord| {
             let planned = by_id.get(&injected.id)?;
             let receipt: Receipt = codec::from_value(injected.resolved.as_ref()?).ok()?;
-            let asked_ms = injected.asked_ns?.saturating_sub(began_ns) / NS_PER_MS;
-            Some(self.again(planned, receipt, asked_ms))
+            let requested_ms = injected.asked_ns?.saturating_sub(began_ns) / NS_PER_MS;
+            Some(self.replayed_injection(planned, receipt, requested_ms))
         };
-        let mut schedule: Vec<Injection> = timeline.injected().filter_map(again).collect();
+        let mut schedule: Vec<Injection> = timeline.injected().filter_map(to_replayed).collect();
         schedule.light_sort_by_key(|injection| injection.at_ms);
-        self.part(&mut schedule);
+        self.separate_start_times(&mut schedule);
         let mut plan = Plan { schedule, ..self.clone() };
-        let is_struck =
+        let is_scheduled =
             |kind: &String| plan.schedule.iter().any(|injection| injection.fault.kind() == kind);
-        plan.requested = self.requested.iter().filter(|kind| is_struck(kind)).cloned().collect();
+        plan.requested = self.requested.iter().filter(|kind| is_scheduled(kind)).cloned().collect();
         plan
     }
 
-    fn again(&self, planned: &Injection, receipt: Receipt, asked_ms: u64) -> Injection {
+    fn replayed_injection(
+        &self,
+        planned: &Injection,
+        receipt: Receipt,
+        requested_ms: u64,
+    ) -> Injection {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let at_ms = match planned.when {
             Some(_) => planned.at_ms,
-            None => (asked_ms + receipt.waited_ms)
+            None => (requested_ms + receipt.waited_ms)
                 .clamp(self.timing.warm_up_ms, end_ms.saturating_sub(1)),
         };
         let resolved = receipt.resolved;
         Injection {
             at_ms,
             for_ms: planned.for_ms.min(end_ms - at_ms),
-            struck: Some(Struck {
+            struck: Some(RecordedTargets {
                 nodes: resolved.nodes,
                 spares: resolved.state.joined.into_iter().collect(),
                 key: resolved.key,
@@ -62,7 +67,7 @@ impl Plan {
     }
 
     /// Spaces out injections that fell into the same millisecond, so that their order is preserved.
-    fn part(&self, schedule: &mut [Injection]) {
+    fn separate_start_times(&self, schedule: &mut [Injection]) {
         let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
         let mut next_ms = 0;
         for injection in schedule.iter_mut().filter(|injection| injection.when.is_none()) {
@@ -77,7 +82,7 @@ impl Plan {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::super::tests::plan_of;
+    use super::super::tests::plan_with_faults;
     use super::*;
 
     /// Builds the history of a run whose load began at 4 s, with nemesis events at the given
@@ -91,13 +96,13 @@ mod tests {
     }
 
     fn plan(schedule: Value) -> Plan {
-        let mut plan = serde_json::to_value(plan_of(&["kill"])).expect("JSON");
+        let mut plan = serde_json::to_value(plan_with_faults(&["kill"])).expect("JSON");
         plan["schedule"] = schedule;
         Plan::from_json(&plan.to_string()).expect("a plan")
     }
 
     #[test]
-    fn whom_a_run_struck_and_when_stands_in_the_plan_of_its_replay() {
+    fn a_replay_plan_records_the_targets_and_times() {
         let coordinator = json!({"kill": {"target": "coordinator"}});
         let plan = plan(json!([
             {"id": 0, "at_ms": 2_500, "for_ms": 900, "fault": coordinator},
@@ -106,28 +111,28 @@ mod tests {
             {"id": 3, "at_ms": 2_800, "for_ms": 900, "when": {"operations": {"completed": 9}}, "fault": {"kill": {"target": "any"}}},
         ]));
         let key = json!({"key": "k3", "replicas": ["n2", "n3", "n4"]});
-        let hit =
+        let receipt =
             |resolved: Value, waited_ms: u64| json!({"resolved": resolved, "waited_ms": waited_ms});
         let replay = plan.replay(&history(&[
             (2_501, json!({"id": 0, "stage": "asked"})),
             (2_600, json!({"id": 1, "stage": "asked"})),
             (
                 2_605,
-                json!({"id": 1, "stage": "applied", "resolved": hit(json!({"nodes": ["n5", "n1", "n2"], "state": {}}), 0)}),
+                json!({"id": 1, "stage": "applied", "resolved": receipt(json!({"nodes": ["n5", "n1", "n2"], "state": {}}), 0)}),
             ),
             (2_700, json!({"id": 2, "stage": "asked"})),
             (2_701, json!({"id": 2, "stage": "skipped", "reason": "node n1 is already down"})),
             (
                 2_911,
-                json!({"id": 0, "stage": "applied", "resolved": hit(json!({"nodes": ["n4"], "key": key, "state": {}}), 400)}),
+                json!({"id": 0, "stage": "applied", "resolved": receipt(json!({"nodes": ["n4"], "key": key, "state": {}}), 400)}),
             ),
             (3_100, json!({"id": 3, "stage": "asked"})),
             (
                 3_110,
-                json!({"id": 3, "stage": "applied", "resolved": hit(json!({"nodes": ["n2"], "state": {}}), 1)}),
+                json!({"id": 3, "stage": "applied", "resolved": receipt(json!({"nodes": ["n2"], "state": {}}), 1)}),
             ),
         ]));
-        let told: Vec<(u64, u64, Value)> = (replay.schedule.iter())
+        let actual: Vec<(u64, u64, Value)> = (replay.schedule.iter())
             .map(|injection| {
                 (
                     injection.id,
@@ -142,7 +147,7 @@ mod tests {
             (0, 2_901, json!({"nodes": ["n4"], "key": key})),
         ];
         assert_eq!(
-            told, expected,
+            actual, expected,
             "in the order in which they struck, without the one that struck nobody"
         );
         assert_eq!((&replay.requested[..], replay.validate()), (&["kill".to_owned()][..], Ok(())));
@@ -151,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_late_ends_with_the_storm_and_what_came_together_comes_in_order() {
+    fn late_faults_end_with_the_fault_phase_and_simultaneous_ones_keep_their_order() {
         let plan = plan(json!([
             {"id": 0, "at_ms": 3_000, "for_ms": 900, "fault": {"kill": {"target": "any"}}},
             {"id": 1, "at_ms": 3_000, "for_ms": 900, "fault": {"kill": {"target": "any"}}},
@@ -159,13 +164,13 @@ mod tests {
         ]));
         let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
         let applied = |id: u64| json!({"id": id, "stage": "applied", "resolved": {"resolved": {"nodes": ["n2"], "state": {}}}});
-        let asked = |id: u64| json!({"id": id, "stage": "asked"});
+        let requested = |id: u64| json!({"id": id, "stage": "asked"});
         let replay = plan.replay(&history(&[
-            (3_000, asked(1)),
+            (3_000, requested(1)),
             (3_000, applied(1)),
-            (3_000, asked(0)),
+            (3_000, requested(0)),
             (3_000, applied(0)),
-            (end_ms + 700, asked(2)),
+            (end_ms + 700, requested(2)),
             (end_ms + 701, applied(2)),
         ]));
         let times: Vec<(u64, u64, u64)> = replay
@@ -178,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_struck_again_needs_no_role_and_is_a_node_there_is() {
+    fn a_recorded_target_needs_no_role_but_must_be_a_known_node() {
         let mut plan = plan(
             json!([{"id": 0, "at_ms": 3_000, "for_ms": 900, "fault": {"kill": {"target": "any"}}}]),
         );

@@ -5,21 +5,25 @@ use std::collections::VecDeque;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_workloads::{Argument, Function, Kind, Operation, Outcome, Requests, Turn};
+use squall_workloads::{
+    ClientFunction, ClientOperation, ClientOutcome, OperationArgument, RequestGenerator,
+    RequestStep, WorkloadKind,
+};
 
 use super::{OpenWorkload, Plan};
 
 /// A single operation of one client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Scripted {
+#[schemars(rename = "Scripted")]
+pub struct ScriptedOperation {
     /// Index of the client, starting at 0.
     pub client: u32,
     /// When the operation is invoked, in microseconds since the workload started. The operation is
     /// delayed if the client's previous operation is still running.
     pub at_us: u64,
     /// The type of operation.
-    pub f: Word,
+    pub f: ScriptedFunction,
     /// The key of the object that the operation acts on.
     pub key: String,
     /// The value to write or add. A write without a value is a delete.
@@ -34,7 +38,8 @@ pub struct Scripted {
 /// The type of an operation on one of the workload's objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Word {
+#[schemars(rename = "Word")]
+pub enum ScriptedFunction {
     /// Reads the object.
     Read,
     /// Writes a register.
@@ -45,30 +50,39 @@ pub enum Word {
     Add,
 }
 
-impl Scripted {
-    fn operation(&self, kind: Kind) -> Operation {
+impl ScriptedOperation {
+    fn to_operation(&self, kind: WorkloadKind) -> ClientOperation {
         let (f, argument) = match (self.f, kind) {
-            (Word::Read, kind) => (kind.read(), Argument::None),
-            (Word::Write, _) => {
-                (Function::Write, self.value.map_or(Argument::None, Argument::Value))
+            (ScriptedFunction::Read, kind) => (kind.read(), OperationArgument::None),
+            (ScriptedFunction::Write, _) => (
+                ClientFunction::Write,
+                self.value.map_or(OperationArgument::None, OperationArgument::Value),
+            ),
+            (ScriptedFunction::Cas, _) => (
+                ClientFunction::Cas,
+                OperationArgument::Pair(self.expected, self.value.unwrap_or_default()),
+            ),
+            (ScriptedFunction::Add, WorkloadKind::Set) => (
+                ClientFunction::AddElement,
+                OperationArgument::Value(self.value.unwrap_or_default()),
+            ),
+            (ScriptedFunction::Add, _) => {
+                (ClientFunction::Increment, OperationArgument::Value(self.value.unwrap_or(1)))
             }
-            (Word::Cas, _) => {
-                (Function::Cas, Argument::Pair(self.expected, self.value.unwrap_or_default()))
-            }
-            (Word::Add, Kind::Set) => {
-                (Function::AddElement, Argument::Value(self.value.unwrap_or_default()))
-            }
-            (Word::Add, _) => (Function::Increment, Argument::Value(self.value.unwrap_or(1))),
         };
-        Operation::new(f, self.key.as_str(), argument)
+        ClientOperation::new(f, self.key.as_str(), argument)
     }
 }
 
 impl Plan {
     /// Returns the request generator of `client`, which follows the plan's script if there is one.
-    pub(crate) fn requests(&self, workload: &OpenWorkload, client: u32) -> Box<dyn Requests> {
+    pub(crate) fn requests(
+        &self,
+        workload: &OpenWorkload,
+        client: u32,
+    ) -> Box<dyn RequestGenerator> {
         match workload {
-            OpenWorkload::Mixed(parts) => self.requests_of(parts, client),
+            OpenWorkload::Mixed(parts) => self.mixed_requests(parts, client),
             OpenWorkload::Transactions(workload) => Box::new(workload.stream(client)),
             OpenWorkload::Objects(workload) if self.script.is_empty() => {
                 Box::new(workload.generator(client))
@@ -76,22 +90,25 @@ impl Plan {
             OpenWorkload::Objects(workload) => {
                 let own = self.script.iter().filter(|scripted| scripted.client == client);
                 let kind = workload.kind();
-                let timed = |it: &Scripted| (it.at_us * 1_000, it.operation(kind));
-                Box::new(Script(own.map(timed).collect()))
+                let timed = |it: &ScriptedOperation| (it.at_us * 1_000, it.to_operation(kind));
+                Box::new(ClientScript(own.map(timed).collect()))
             }
         }
     }
 }
 
 /// A client's remaining scripted operations, each with its due time in ns.
-struct Script(VecDeque<(u64, Operation)>);
+struct ClientScript(VecDeque<(u64, ClientOperation)>);
 
-impl Requests for Script {
-    fn next(&mut self, now_ns: u64, _last: Option<&Outcome>) -> Turn {
+impl RequestGenerator for ClientScript {
+    fn next(&mut self, now_ns: u64, _last: Option<&ClientOutcome>) -> RequestStep {
         match self.0.front() {
-            None => Turn::Done,
-            Some((due_ns, _)) if *due_ns > now_ns => Turn::WaitUntil(*due_ns),
-            Some(_) => self.0.pop_front().map_or(Turn::Done, |(_, next)| Turn::Ask(next.into())),
+            None => RequestStep::Done,
+            Some((due_ns, _)) if *due_ns > now_ns => RequestStep::WaitUntil(*due_ns),
+            Some(_) => self
+                .0
+                .pop_front()
+                .map_or(RequestStep::Done, |(_, next)| RequestStep::Ask(next.into())),
         }
     }
 }
@@ -101,8 +118,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_script_keeps_its_times_and_is_late_where_it_must() {
-        let scripted = |at_us, f, value| Scripted {
+    fn scripted_operations_start_at_their_time_or_later() {
+        let scripted = |at_us, f, value| ScriptedOperation {
             client: 0,
             at_us,
             f,
@@ -110,29 +127,41 @@ mod tests {
             value,
             expected: None,
         };
-        let steps = [scripted(1, Word::Write, Some(7)), scripted(5, Word::Read, None)];
-        let mut script = Script(
-            steps.iter().map(|it| (it.at_us * 1_000, it.operation(Kind::Register))).collect(),
+        let steps = [
+            scripted(1, ScriptedFunction::Write, Some(7)),
+            scripted(5, ScriptedFunction::Read, None),
+        ];
+        let mut script = ClientScript(
+            steps
+                .iter()
+                .map(|it| (it.at_us * 1_000, it.to_operation(WorkloadKind::Register)))
+                .collect(),
         );
-        assert_eq!(script.next(0, None), Turn::WaitUntil(1_000));
-        assert_eq!(script.next(1_000, None), Turn::Ask(Operation::write("x", 7).into()));
-        assert_eq!(script.next(9_000, None), Turn::Ask(Operation::read("x").into()));
-        assert_eq!(script.next(9_000, None), Turn::Done);
+        assert_eq!(script.next(0, None), RequestStep::WaitUntil(1_000));
+        assert_eq!(
+            script.next(1_000, None),
+            RequestStep::Ask(ClientOperation::write("x", 7).into())
+        );
+        assert_eq!(script.next(9_000, None), RequestStep::Ask(ClientOperation::read("x").into()));
+        assert_eq!(script.next(9_000, None), RequestStep::Done);
     }
 
     #[test]
-    fn words_mean_what_they_mean_to_the_object() {
-        let add = Scripted {
+    fn scripted_functions_depend_on_the_object_kind() {
+        let add = ScriptedOperation {
             client: 0,
             at_us: 0,
-            f: Word::Add,
+            f: ScriptedFunction::Add,
             key: "x".into(),
             value: Some(4),
             expected: None,
         };
-        assert_eq!(add.operation(Kind::Set).f, Function::AddElement);
-        assert_eq!(add.operation(Kind::Counter).f, Function::Increment);
-        let cas = Scripted { f: Word::Cas, expected: Some(1), ..add };
-        assert_eq!(cas.operation(Kind::Register).argument, Argument::Pair(Some(1), 4));
+        assert_eq!(add.to_operation(WorkloadKind::Set).f, ClientFunction::AddElement);
+        assert_eq!(add.to_operation(WorkloadKind::Counter).f, ClientFunction::Increment);
+        let cas = ScriptedOperation { f: ScriptedFunction::Cas, expected: Some(1), ..add };
+        assert_eq!(
+            cas.to_operation(WorkloadKind::Register).argument,
+            OperationArgument::Pair(Some(1), 4)
+        );
     }
 }

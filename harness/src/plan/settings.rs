@@ -9,26 +9,26 @@ use crate::exit::usage;
 
 /// History header field that holds the run's plan, without the schedule; the history itself records
 /// the faults.
-pub(crate) const PLAN: &str = "plan";
+pub(crate) const PLAN_FIELD: &str = "plan";
 
 /// Name of the format field in the header. It is renamed because a file that contains `squall_plan`
 /// is detected as a plan.
-const FORMAT_THERE: &str = "format";
-const FORMAT_OF_PLANS: &str = "squall_plan";
+const HEADER_FORMAT_FIELD: &str = "format";
+const PLAN_FORMAT_FIELD: &str = "squall_plan";
 
 impl Plan {
     /// Returns this plan without its schedule, for the history header, so that the history alone
     /// suffices to repeat the run. Returns `None` for a scripted plan, whose operations are in the
     /// history.
-    pub(crate) fn settings(&self) -> Option<Value> {
+    pub(crate) fn header_settings(&self) -> Option<Value> {
         if !self.script.is_empty() {
             return None;
         }
         let settings = Plan { schedule: Vec::new(), ..self.clone() };
-        let mut settings = codec::value(&settings);
+        let mut settings = codec::to_value(&settings);
         let fields = settings.as_object_mut()?;
-        let format = fields.remove(FORMAT_OF_PLANS)?;
-        fields.insert(FORMAT_THERE.into(), format);
+        let format = fields.remove(PLAN_FORMAT_FIELD)?;
+        fields.insert(HEADER_FORMAT_FIELD.into(), format);
         Some(settings)
     }
 
@@ -36,11 +36,11 @@ impl Plan {
     ///
     /// # Errors
     /// A usage error if the stored plan is invalid.
-    pub(crate) fn of_settings(mut settings: Value) -> Result<Plan> {
+    pub(crate) fn from_header_settings(mut settings: Value) -> Result<Plan> {
         if let Some(fields) = settings.as_object_mut()
-            && let Some(format) = fields.remove(FORMAT_THERE)
+            && let Some(format) = fields.remove(HEADER_FORMAT_FIELD)
         {
-            fields.insert(FORMAT_OF_PLANS.into(), format);
+            fields.insert(PLAN_FORMAT_FIELD.into(), format);
         }
         Plan::from_json(&settings.to_string()).map_err(|error| {
             usage(format!("cannot read the plan stored in this history: {error}"), "")

@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 
 use squall_checker::sorting;
-use squall_nemeses::{Capability, Mechanism, NetworkKind, Site};
+use squall_nemeses::{Capability, DeploymentFeatures, FaultMechanism, NetworkKind};
 
 use super::{Plan, SPARES_MAX, node_names};
 use crate::sandbox::overlay::{OVERLAY, Overlay};
 
 /// Returns why links can only be cut, not degraded, with this network setup on any host. Returns
 /// `None` if that depends on the host.
-pub fn only_cuts(
+pub fn why_links_cannot_degrade(
     network: Option<NetworkKind>,
-    site: Site<'_>,
+    site: DeploymentFeatures<'_>,
     overlay: Option<Overlay>,
 ) -> Option<String> {
     let is_kernel = network == Some(NetworkKind::Kernel);
@@ -26,14 +26,18 @@ pub fn only_cuts(
         (site.balancer, "balancer", ""),
         (overlay.is_some(), "overlay", ""),
     ];
-    let (_, what, who_can) = has.iter().find(|(has, ..)| *has)?;
-    Some(format!("with `{what}`, links can only be cut, not degraded{who_can}"))
+    let (_, what, advice) = has.iter().find(|(has, ..)| *has)?;
+    Some(format!("with `{what}`, links can only be cut, not degraded{advice}"))
 }
 
 impl Plan {
     /// Returns the nodes' surroundings: topology, load balancer and whether there are spares.
-    pub fn site(&self) -> Site<'_> {
-        Site { topology: self.topology.as_ref(), balancer: self.balancer, spares: self.spares > 0 }
+    pub fn site(&self) -> DeploymentFeatures<'_> {
+        DeploymentFeatures {
+            topology: self.topology.as_ref(),
+            balancer: self.balancer,
+            spares: self.spares > 0,
+        }
     }
 
     /// Returns the names of all nodes: first the members, then the spares.
@@ -79,25 +83,25 @@ impl Plan {
                 );
             }
         }
-        if self.has_bad_links() {
+        if self.has_link_faults() {
             let has = [
                 (self.balancer, "balancer", "behind a load balancer"),
                 (self.overlay.is_some(), "overlay", "that carry an overlay network"),
             ];
-            if let Some((_, what, place)) = has.iter().find(|(has, ..)| *has) {
+            if let Some((_, what, description)) = has.iter().find(|(has, ..)| *has) {
                 return Err(format!(
-                    "`{what}`: links {place} can be cut (`partition`) but not degraded; remove \
+                    "`{what}`: links {description} can be cut (`partition`) but not degraded; remove \
                      {}. The unsupported faults are `region-slow` and the group `--faults links`",
-                    self.kinds_of_bad_links().join(", ")
+                    self.link_fault_names().join(", ")
                 ));
             }
             if self.network_kind() == NetworkKind::Kernel
-                && let Some(why) = only_cuts(self.network, self.site(), self.overlay)
+                && let Some(why) = why_links_cannot_degrade(self.network, self.site(), self.overlay)
             {
                 return Err(why);
             }
         }
-        if let Some(why) = self.why_switch() {
+        if let Some(why) = self.setting_requiring_switch() {
             if self.balancer {
                 return Err(format!(
                     "`balancer`: the load balancer needs kernel NAT, which the network back end \
@@ -130,17 +134,17 @@ impl Plan {
     }
 
     /// Returns the sorted names of the scheduled link faults other than partitions.
-    fn kinds_of_bad_links(&self) -> Vec<&'static str> {
+    fn link_fault_names(&self) -> Vec<&'static str> {
         let bad = self.schedule.iter().map(|injection| injection.fault.info());
-        let kinds: BTreeSet<&str> = sorting::set(
-            bad.filter(|info| info.mechanism == Mechanism::Links).map(|info| info.name),
+        let kinds: BTreeSet<&str> = sorting::collect_set(
+            bad.filter(|info| info.mechanism == FaultMechanism::Links).map(|info| info.name),
         );
         kinds.into_iter().collect()
     }
 
     /// Returns the setting to blame for using the `switch` network, or `None` for the `kernel`
     /// network.
-    fn why_switch(&self) -> Option<&'static str> {
+    fn setting_requiring_switch(&self) -> Option<&'static str> {
         match self.network {
             Some(NetworkKind::Switch) => Some("`network`"),
             _ if self.network_kind() == NetworkKind::Kernel => None,

@@ -2,27 +2,27 @@
 //! locations.
 
 use super::*;
-use crate::systems::quorum::{Settings, Versions};
+use crate::systems::quorum::{QuorumSettings, VersionSchemeOption};
 
-fn plan() -> Plan {
-    plan_of(&["partition", "kill", "pause"])
+fn sample_plan() -> Plan {
+    plan_with_faults(&["partition", "kill", "pause"])
 }
 
 /// Generates a plan for a five-node quorum store with faults of the given kinds.
-pub(crate) fn plan_of(kinds: &[&str]) -> Plan {
-    let system = SystemPlan::Quorum(Settings {
+pub(crate) fn plan_with_faults(kinds: &[&str]) -> Plan {
+    let system = SystemPlan::Quorum(QuorumSettings {
         nodes: 5,
         n: 3,
         r: 2,
         w: 2,
         write_back: true,
-        versions: Versions::Quorum,
+        versions: VersionSchemeOption::Quorum,
         extras: Default::default(),
         domains: Default::default(),
         clock_offset_ms: Default::default(),
         bug: None,
     });
-    Plan::draw(Options {
+    Plan::generate(Options {
         seed: 7,
         system,
         workload: WorkloadPlan::Register(squall_workloads::Options {
@@ -30,8 +30,8 @@ pub(crate) fn plan_of(kinds: &[&str]) -> Plan {
             ..Default::default()
         }),
         bind: Bind::Node,
-        timing: Timing::of(15_000, 1_000),
-        faults: Recipe::from(kinds.iter().map(ToString::to_string).collect::<Vec<_>>()),
+        timing: RunTiming::from_total(15_000, 1_000),
+        faults: ScheduleRecipe::from(kinds.iter().map(ToString::to_string).collect::<Vec<_>>()),
         network: None,
         pcap: false,
         topology: None,
@@ -40,31 +40,31 @@ pub(crate) fn plan_of(kinds: &[&str]) -> Plan {
     .expect("every kind finds a place")
 }
 
-fn drawn(seed: u64, plan: &Plan) -> Vec<Injection> {
-    schedule::draw(
+fn generate_schedule(seed: u64, plan: &Plan) -> Vec<Injection> {
+    schedule::generate(
         seed,
         (&plan.system, plan.topology.as_ref()),
         &plan.timing,
-        &Recipe::from(plan.requested.clone()),
+        &ScheduleRecipe::from(plan.requested.clone()),
     )
     .expect("every kind finds a place")
 }
 
 #[test]
-fn what_was_drawn_can_be_read_again() {
-    let drawn = plan();
-    assert_eq!(Plan::from_json(&drawn.to_json()), Ok(drawn));
+fn a_generated_plan_round_trips_through_json() {
+    let generated = sample_plan();
+    assert_eq!(Plan::from_json(&generated.to_json()), Ok(generated));
 }
 
 #[test]
 fn a_plan_in_toml_is_the_same_plan() {
-    let drawn = plan();
-    assert_eq!(Plan::from_toml(&drawn.to_toml()), Ok(drawn));
+    let generated = sample_plan();
+    assert_eq!(Plan::from_toml(&generated.to_toml()), Ok(generated));
 }
 
 #[test]
-fn a_wrong_word_in_toml_is_shown_where_it_stands() {
-    let text = plan().to_toml();
+fn an_error_in_toml_is_reported_with_its_line_and_column() {
+    let text = sample_plan().to_toml();
     let typo = Plan::from_toml(&text.replacen("for_ms", "for_mss", 1)).expect_err("a typo");
     let line = text.lines().position(|line| line.starts_with("for_ms")).expect("a length") + 1;
     assert!(
@@ -85,10 +85,10 @@ fn a_wrong_word_in_toml_is_shown_where_it_stands() {
 }
 
 #[test]
-fn a_word_that_lacks_its_value_is_told_to_take_one() {
+fn a_variant_without_its_value_is_reported_with_an_example() {
     let toml = format!(
         "{}\n[[schedule]]\nid = 99\nat_ms = 3000\nfor_ms = 500\nfault = {{ power = {{ hits = \"one\" }} }}\n",
-        plan().to_toml()
+        sample_plan().to_toml()
     );
     let line = toml.lines().count();
     let which = "`squall plan --schema` lists the allowed values";
@@ -114,14 +114,14 @@ fn a_word_that_lacks_its_value_is_told_to_take_one() {
             line - 3
         )
     );
-    let mut json: serde_json::Value = serde_json::from_str(&plan().to_json()).unwrap();
+    let mut json: serde_json::Value = serde_json::from_str(&sample_plan().to_json()).unwrap();
     json["schedule"][0]["fault"] = serde_json::json!({"power": {"hits": "one"}});
     let error = Plan::from_json(&json.to_string()).unwrap_err();
     assert!(error.contains("`one` needs a value, as in `{\"one\": …}`"), "{error}");
 }
 
 #[test]
-fn a_plan_by_hand_may_leave_out_what_has_a_usual_value() {
+fn a_hand_written_plan_may_omit_fields_with_defaults() {
     let by_hand = |system: &str| {
         let text = format!(
             "squall_plan = 1\nseed = 7\nbind = \"node\"\nrequested = []\nschedule = []\n[workload.register]\nseed = 7\n[timing]\n\
@@ -129,8 +129,8 @@ fn a_plan_by_hand_may_leave_out_what_has_a_usual_value() {
         );
         Plan::from_toml(&text).expect("all else has a usual value")
     };
-    let word = |name: &str| {
-        crate::options::plan::of_words(&[
+    let from_args = |name: &str| {
+        crate::options::plan::plan_from_args(&[
             name.to_owned(),
             "--seed=7".into(),
             "--faults=none".into(),
@@ -141,19 +141,19 @@ fn a_plan_by_hand_may_leave_out_what_has_a_usual_value() {
     for (system, name) in
         [("raft]", "raft"), ("etcd]", "etcd"), ("quorum]\nn = 3\nr = 2\nw = 2", "quorum")]
     {
-        let (written, drawn) = (by_hand(system), word(name));
-        assert_eq!((&written.system, &written.workload), (&drawn.system, &drawn.workload));
-        assert_eq!(written.disk_rules, drawn.disk_rules, "{name}");
+        let (written, generated) = (by_hand(system), from_args(name));
+        assert_eq!((&written.system, &written.workload), (&generated.system, &generated.workload));
+        assert_eq!(written.disk_rules, generated.disk_rules, "{name}");
         assert_eq!(
             Plan::from_toml(&written.to_toml()).map(|read| read.disk_rules),
             Ok(written.disk_rules),
             "{name}"
         );
-        assert_eq!((written.version, written.generator), (drawn.version, drawn.generator));
-        let bounds = |timing: Timing| {
+        assert_eq!((written.version, written.generator), (generated.version, generated.generator));
+        let bounds = |timing: RunTiming| {
             (timing.operation_timeout_ms, timing.start_bound_ms, timing.recovery_bound_ms)
         };
-        assert_eq!(bounds(written.timing), bounds(drawn.timing));
+        assert_eq!(bounds(written.timing), bounds(generated.timing));
     }
     let schema: serde_json::Value = serde_json::from_str(&Plan::schema()).expect("JSON");
     let required = |type_name: &str| schema["$defs"][type_name]["required"].clone();
@@ -165,7 +165,7 @@ fn a_plan_by_hand_may_leave_out_what_has_a_usual_value() {
 }
 
 #[test]
-fn the_schema_knows_every_kind_of_fault_and_refuses_other_words() {
+fn the_schema_lists_every_fault_kind_and_rejects_unknown_fields() {
     let schema: serde_json::Value = serde_json::from_str(&Plan::schema()).expect("JSON");
     let kinds = schema["$defs"]["Fault"]["oneOf"].as_array().expect("one of the kinds");
     let named: BTreeSet<&str> =
@@ -178,7 +178,7 @@ fn the_schema_knows_every_kind_of_fault_and_refuses_other_words() {
 }
 
 #[test]
-fn the_schema_knows_every_event_that_can_be_waited_for() {
+fn the_schema_lists_every_trigger() {
     let schema: serde_json::Value = serde_json::from_str(&Plan::schema()).expect("JSON");
     let events = schema["$defs"]["When"]["oneOf"].as_array().expect("one of the events");
     let named: Vec<&str> =
@@ -187,16 +187,16 @@ fn the_schema_knows_every_event_that_can_be_waited_for() {
         named,
         ["leader-elected", "append", "before-fsync", "crash-point", "before-packet", "operations"]
     );
-    let of_packet = schema["$defs"]["NthPacket"]["properties"].as_object().expect("its words");
-    let words: BTreeSet<&str> = of_packet.keys().map(String::as_str).collect();
-    assert_eq!(words, BTreeSet::from(["from", "min_bytes", "nth", "to"]));
+    let properties = schema["$defs"]["NthPacket"]["properties"].as_object().expect("its words");
+    let fields: BTreeSet<&str> = properties.keys().map(String::as_str).collect();
+    assert_eq!(fields, BTreeSet::from(["from", "min_bytes", "nth", "to"]));
 }
 
 #[test]
-fn every_requested_kind_is_in_the_schedule_and_ends_with_the_storm() {
+fn every_requested_kind_is_scheduled_within_the_fault_phase() {
     for seed in 0..200 {
-        let mut options = plan();
-        options.schedule = drawn(seed, &options);
+        let mut options = sample_plan();
+        options.schedule = generate_schedule(seed, &options);
         assert_eq!(options.validate(), Ok(()), "seed {seed}");
         for kind in &options.requested {
             assert!(
@@ -209,7 +209,7 @@ fn every_requested_kind_is_in_the_schedule_and_ends_with_the_storm() {
 
 #[test]
 fn the_network_is_the_kernels_unless_something_needs_the_switch() {
-    let mut plan = plan();
+    let mut plan = sample_plan();
     assert_eq!(plan.network_kind(), NetworkKind::Kernel);
     plan.pcap = true;
     assert_eq!((plan.network_kind(), plan.validate()), (NetworkKind::Switch, Ok(())));
@@ -220,12 +220,12 @@ fn the_network_is_the_kernels_unless_something_needs_the_switch() {
     );
     plan.pcap = false;
     plan.requested = vec!["delay".into()];
-    plan.schedule = drawn(7, &plan);
+    plan.schedule = generate_schedule(7, &plan);
     assert_eq!(plan.validate(), Ok(()), "what a kernel can do is found out on its machine");
     plan.network = None;
     assert_eq!((plan.network_kind(), plan.validate()), (NetworkKind::Switch, Ok(())));
     plan.requested = vec!["kill".into()];
-    plan.schedule = drawn(7, &plan);
+    plan.schedule = generate_schedule(7, &plan);
     assert_eq!(plan.network_kind(), NetworkKind::Kernel);
     plan.schedule[0].when =
         Some(serde_json::from_str(r#"{"before-packet":{"nth":3}}"#).expect("an event"));
@@ -239,29 +239,29 @@ fn the_network_is_the_kernels_unless_something_needs_the_switch() {
 }
 
 #[test]
-fn a_wrong_value_is_named_with_its_place() {
-    let text = plan().to_json();
+fn an_invalid_value_is_reported_with_its_location() {
+    let text = sample_plan().to_json();
     let wrong = [
         (text.replacen("\"partition\"", "\"partitoin\"", 1), "partitoin"),
         (text.replacen("\"r\": 2", "\"r\": 9", 1), "--r 9"),
         (text.replacen("\"at_ms\": ", "\"at_ms\": 9", 1), "injection 0"),
         (text.replacen("\"squall_plan\": 1", "\"squall_plan\": 8", 1), "squall_plan"),
     ];
-    for (text, word) in wrong {
+    for (text, expected) in wrong {
         let error = Plan::from_json(&text).expect_err("it is wrong");
         assert!(
-            error.starts_with("line ") && error.contains("column ") && error.contains(word),
+            error.starts_with("line ") && error.contains("column ") && error.contains(expected),
             "{error}"
         );
     }
 }
 
 #[test]
-fn a_draw_in_one_place_moves_nothing_elsewhere() {
-    let (all, fewer) = (plan(), {
-        let mut plan = plan();
+fn changing_the_fault_kinds_does_not_change_their_times() {
+    let (all, fewer) = (sample_plan(), {
+        let mut plan = sample_plan();
         plan.requested.truncate(1);
-        plan.schedule = drawn(plan.seed, &plan);
+        plan.schedule = generate_schedule(plan.seed, &plan);
         plan
     });
     let times = |plan: &Plan| {

@@ -3,17 +3,17 @@
 use serde_json::{Value, json};
 
 use super::Plan;
-use crate::codec::{self, SCHEMA, Written};
+use crate::codec::{self, SCHEMA, SourceDocument};
 
 impl Plan {
     /// Serialises the plan as pretty JSON. Equal plans give identical bytes.
     pub fn to_json(&self) -> String {
-        codec::pretty(self) + "\n"
+        codec::to_pretty_json(self) + "\n"
     }
 
     /// Serialises the plan as TOML, for editing by hand.
     pub fn to_toml(&self) -> String {
-        codec::toml(self)
+        codec::to_toml(self)
     }
 
     /// Parses and validates a plan in TOML.
@@ -21,7 +21,7 @@ impl Plan {
     /// # Errors
     /// Those of [`Plan::from_json`].
     pub fn from_toml(text: &str) -> Result<Plan, String> {
-        Plan::read(Written::toml(text)?)
+        Plan::from_document(SourceDocument::from_toml(text)?)
     }
 
     /// Returns the JSON schema of plans (draft 2020-12).
@@ -38,7 +38,7 @@ impl Plan {
             SCHEMA.into(),
             json!({ "description": "Path of this schema, for use by editors. Squall ignores this field.", "type": "string" }),
         );
-        codec::pretty(&schema) + "\n"
+        codec::to_pretty_json(&schema) + "\n"
     }
 
     /// Parses and validates a plan in JSON.
@@ -46,14 +46,14 @@ impl Plan {
     /// # Errors
     /// A message with the line and column of the syntax error or invalid value.
     pub fn from_json(text: &str) -> Result<Plan, String> {
-        Plan::read(Written::json(text)?)
+        Plan::from_document(SourceDocument::from_json(text)?)
     }
 
-    fn read(written: Written<'_>) -> Result<Plan, String> {
-        let written = written.without(&[SCHEMA])?;
-        let mut plan: Plan = written.read()?;
-        plan.fill(written.value());
-        plan.validate().map_err(|error| written.placed(&error))?;
+    fn from_document(document: SourceDocument<'_>) -> Result<Plan, String> {
+        let document = document.without_fields(&[SCHEMA])?;
+        let mut plan: Plan = document.deserialise()?;
+        plan.fill_defaults(document.value());
+        plan.validate().map_err(|error| document.with_location(&error))?;
         Ok(plan)
     }
 }

@@ -4,12 +4,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Name of the last phase, which performs the final reads.
-pub(crate) const FINAL: &str = "final";
+pub(crate) const FINAL_PHASE: &str = "final";
 
 /// Durations in milliseconds. The defaults correspond to `--time 15s`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Timing {
+#[schemars(rename = "Timing")]
+pub struct RunTiming {
     /// Duration of the warm-up, in which the workload runs without faults.
     pub warm_up_ms: u64,
     /// Duration of the fault phase. Every fault is healed by the end of this phase.
@@ -26,33 +27,33 @@ pub struct Timing {
 }
 
 /// Returns the default of `--operation-timeout`.
-pub(super) fn operation_timeout_ms() -> u64 {
+pub(super) fn default_operation_timeout_ms() -> u64 {
     1_000
 }
 
-fn start_bound_ms() -> u64 {
+fn default_start_bound_ms() -> u64 {
     15_000
 }
 
 /// Returns the default recovery limit, which allows for TCP's retransmission backoff and a busy
 /// host.
-fn recovery_bound_ms() -> u64 {
+fn default_recovery_bound_ms() -> u64 {
     20_000
 }
 
-impl Timing {
+impl RunTiming {
     /// Divides `total_ms` into a warm-up (a seventh), a recovery phase (a sixth), both within
     /// bounds, and the fault phase (the rest).
-    pub fn of(total_ms: u64, operation_timeout_ms: u64) -> Timing {
+    pub fn from_total(total_ms: u64, operation_timeout_ms: u64) -> RunTiming {
         let warm_up_ms = (total_ms / 7).clamp(500, 5_000);
         let recovery_ms = (total_ms / 6).clamp(700, 6_000);
-        Timing {
+        RunTiming {
             warm_up_ms,
             storm_ms: total_ms.saturating_sub(warm_up_ms + recovery_ms).max(500),
             recovery_ms,
             operation_timeout_ms,
-            start_bound_ms: start_bound_ms(),
-            recovery_bound_ms: recovery_bound_ms(),
+            start_bound_ms: default_start_bound_ms(),
+            recovery_bound_ms: default_recovery_bound_ms(),
         }
     }
 
@@ -62,21 +63,21 @@ impl Timing {
             ms if ms < self.warm_up_ms => "warm-up",
             ms if ms < self.warm_up_ms + self.storm_ms => "storm",
             ms if ms < self.total_ms() => "recovery",
-            _ => FINAL,
+            _ => FINAL_PHASE,
         }
     }
 
     /// Returns the maximum extension of the warm-up for a store that completes too few operations.
-    pub(crate) fn warm_up_bound_ms(&self) -> u64 {
+    pub(crate) fn warm_up_extension_max_ms(&self) -> u64 {
         self.recovery_bound_ms / 2
     }
 
     /// Returns the run's duration if it reaches every time limit: start-up, `setup`, extended
     /// warm-up, recovery and final reads.
-    pub(crate) fn longest_ms(&self) -> u64 {
+    pub(crate) fn worst_case_ms(&self) -> u64 {
         let bounds = [
             self.start_bound_ms.saturating_mul(2),
-            self.warm_up_bound_ms(),
+            self.warm_up_extension_max_ms(),
             self.recovery_bound_ms.saturating_mul(2),
             self.operation_timeout_ms.saturating_mul(4),
         ];

@@ -11,46 +11,46 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting::LightSort as _;
-use squall_nemeses::fault::process::Kill;
+use squall_nemeses::fault::process::KillFault;
 use squall_nemeses::{Fault, TargetChoice};
 
 use crate::plan::{Injection, Plan, node_names};
-use crate::results::{RunFolder, stored};
-use crate::systems::program::Program;
+use crate::results::{RunDirectory, versioned_json};
+use crate::systems::program::TestedProgram;
 use crate::systems::{System, SystemPlan};
 
 /// History header field that holds the run's [`RollingUpgrade`].
-pub(crate) const UPGRADE: &str = "upgrade";
+pub(crate) const UPGRADE_FIELD: &str = "upgrade";
 
 /// Name of the format version field in `upgrade.json`.
 pub(crate) const UPGRADE_FORMAT: &str = "squall_upgrade";
 
 /// Minimum time between two restarts. A node is down for a third of it, and must then serve.
-const TURN_MS_MIN: u64 = 600;
+const RESTART_INTERVAL_MS_MIN: u64 = 600;
 
 /// Maximum time for which a node is down during its restart.
-const AWAY_MS_MAX: u64 = 500;
+const DOWNTIME_MS_MAX: u64 = 500;
 
 /// Environment variable that makes a node with planted bugs write a newer data format
 /// (node/src/driver/schema.rs).
-const NEXT_SCHEMA: &str = "SQUALL_NEXT_SCHEMA";
+const NEXT_SCHEMA_VARIABLE: &str = "SQUALL_NEXT_SCHEMA";
 
 /// Settings of a rolling upgrade, including the old program that the nodes start with.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Upgrade {
-    pub(crate) from: Program,
+pub(crate) struct RollingUpgrade {
+    pub(crate) from: TestedProgram,
     /// True if the new version writes values to a field that the old version drops.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) schema_bug: bool,
 }
 
-impl Upgrade {
+impl RollingUpgrade {
     /// Reads the upgrade settings of a run, or returns `None` if it has none.
     ///
     /// # Errors
     /// If `upgrade.json` cannot be read.
-    pub(crate) fn in_folder(folder: &RunFolder) -> Result<Option<Upgrade>> {
-        stored::read(&folder.upgrade(), UPGRADE_FORMAT)
+    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Result<Option<RollingUpgrade>> {
+        versioned_json::read(&run_dir.upgrade(), UPGRADE_FORMAT)
             .context("cannot read the run's upgrade settings")
     }
 
@@ -58,66 +58,68 @@ impl Upgrade {
     ///
     /// # Errors
     /// Those of [`Plan::open_system_with_program`].
-    pub(crate) fn open(self, plan: &Plan) -> Result<Versions> {
-        let mut before = plan.clone();
+    pub(crate) fn open(self, plan: &Plan) -> Result<NodeVersions> {
+        let mut old_plan = plan.clone();
         // A planted bug applies only to the version under test.
-        match &mut before.system {
+        match &mut old_plan.system {
             SystemPlan::Quorum(settings) => settings.bug = None,
             SystemPlan::Raft(settings) => settings.bug = None,
             SystemPlan::Etcd(_) | SystemPlan::ClusterFile(_) => {}
         }
-        let old: Arc<dyn System> = before.open_program(Some(&self.from))?.into();
-        let (changed, turns) = (Mutex::default(), tokio::sync::Mutex::default());
-        Ok(Versions { old, changed, turns, schema_bug: self.schema_bug })
+        let old: Arc<dyn System> = old_plan.open_system_with_program(Some(&self.from))?.into();
+        let (upgraded, restart_lock) = (Mutex::default(), tokio::sync::Mutex::default());
+        Ok(NodeVersions { old, upgraded, restart_lock, schema_bug: self.schema_bug })
     }
 }
 
 /// Tracks whether each node runs the old or the new program.
-pub(crate) struct Versions {
+pub(crate) struct NodeVersions {
     pub(crate) old: Arc<dyn System>,
     /// Nodes that run the new program from their next start.
-    changed: Mutex<BTreeSet<String>>,
+    upgraded: Mutex<BTreeSet<String>>,
     /// Held during a restart, so that nodes switch programs one at a time.
-    turns: tokio::sync::Mutex<()>,
+    restart_lock: tokio::sync::Mutex<()>,
     schema_bug: bool,
 }
 
 /// Guard that gives one node the exclusive right to switch its program.
-pub(crate) struct Turn<'a> {
-    versions: &'a Versions,
+pub(crate) struct UpgradeGuard<'a> {
+    versions: &'a NodeVersions,
     node: &'a str,
-    _alone: tokio::sync::MutexGuard<'a, ()>,
+    _lock: tokio::sync::MutexGuard<'a, ()>,
 }
 
-impl Versions {
+impl NodeVersions {
     /// Returns true if `node` would run the old program if it started now.
     pub(crate) fn is_old(&self, node: &str) -> bool {
-        !self.changed().contains(node)
+        !self.lock_upgraded().contains(node)
     }
 
-    fn changed(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.changed.lock().expect("no holder of this lock panics")
+    fn lock_upgraded(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.upgraded.lock().expect("no holder of this lock panics")
     }
 
     /// If `fault` switches a node's program, waits for the previous switch to finish and returns a
     /// guard.
-    pub(crate) async fn turn<'a>(&'a self, fault: &'a Fault) -> Option<Turn<'a>> {
-        let Fault::Kill(Kill { target: TargetChoice::Node(node) }) = fault else { return None };
-        Some(Turn { versions: self, node, _alone: self.turns.lock().await })
+    pub(crate) async fn begin_switch<'a>(&'a self, fault: &'a Fault) -> Option<UpgradeGuard<'a>> {
+        let Fault::Kill(KillFault { target: TargetChoice::Node(node) }) = fault else {
+            return None;
+        };
+        Some(UpgradeGuard { versions: self, node, _lock: self.restart_lock.lock().await })
     }
 
     /// Returns the extra environment variable for nodes that run the new program, if any.
-    pub(crate) fn environment(&self) -> Option<(String, String)> {
-        self.schema_bug.then(|| (NEXT_SCHEMA.to_owned(), "1".to_owned()))
+    pub(crate) fn new_version_env(&self) -> Option<(String, String)> {
+        self.schema_bug.then(|| (NEXT_SCHEMA_VARIABLE.to_owned(), "1".to_owned()))
     }
 }
 
-impl Turn<'_> {
+impl UpgradeGuard<'_> {
     /// Makes the node, which is down, restart with the other program.
     pub(crate) fn change_program(&self) {
-        let mut changed = self.versions.changed();
-        if !changed.remove(self.node) {
-            changed.insert(self.node.to_owned());
+        let mut upgraded = self.versions.lock_upgraded();
+        if !upgraded.remove(self.node) {
+            upgraded.insert(self.node.to_owned());
         }
     }
 }
@@ -129,26 +131,26 @@ impl Turn<'_> {
 /// If the fault phase is too short.
 pub(crate) fn add_restarts(plan: &mut Plan, and_back: bool) -> Result<(), String> {
     let nodes = node_names(plan.system.nodes());
-    let turns: Vec<&String> =
+    let restarts: Vec<&String> =
         if and_back { nodes.iter().chain(&nodes).collect() } else { nodes.iter().collect() };
-    let count = turns.len() as u64;
-    let turn_ms = plan.timing.storm_ms / count;
-    if turn_ms < TURN_MS_MIN {
+    let count = restarts.len() as u64;
+    let interval_ms = plan.timing.storm_ms / count;
+    if interval_ms < RESTART_INTERVAL_MS_MIN {
         // The fault phase is at least two thirds of a run.
-        let least_s = (count * TURN_MS_MIN * 3 / 2).div_ceil(1_000) + 1;
+        let min_time_s = (count * RESTART_INTERVAL_MS_MIN * 3 / 2).div_ceil(1_000) + 1;
         return Err(format!(
             "the run is too short for the {count} consecutive node restarts of the rolling \
-             upgrade; use `--time {least_s}s`"
+             upgrade; use `--time {min_time_s}s`"
         ));
     }
     let first_id = plan.schedule.iter().map(|injection| injection.id + 1).max().unwrap_or(0);
-    for (turn, node) in (0..).zip(turns) {
+    for (index, node) in (0..).zip(restarts) {
         plan.schedule.push(Injection {
-            id: first_id + turn,
-            at_ms: plan.timing.warm_up_ms + turn * turn_ms + turn_ms / 10,
-            for_ms: (turn_ms / 3).min(AWAY_MS_MAX),
+            id: first_id + index,
+            at_ms: plan.timing.warm_up_ms + index * interval_ms + interval_ms / 10,
+            for_ms: (interval_ms / 3).min(DOWNTIME_MS_MAX),
             when: None,
-            fault: Fault::Kill(Kill { target: TargetChoice::Node(node.clone()) }),
+            fault: Fault::Kill(KillFault { target: TargetChoice::Node(node.clone()) }),
             struck: None,
         });
     }
@@ -164,11 +166,11 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
-    use crate::options::plan::of_words;
+    use crate::options::plan::plan_from_args;
 
-    fn plan(words: &[&str]) -> Plan {
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-        of_words(&words).unwrap()
+    fn plan(args: &[&str]) -> Plan {
+        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
+        plan_from_args(&args).unwrap()
     }
 
     #[test]
@@ -177,7 +179,7 @@ mod tests {
         add_restarts(&mut plan, true).unwrap();
         plan.validate().unwrap();
         assert_eq!((plan.schedule.len(), plan.requested.as_slice()), (6, &["kill".to_owned()][..]));
-        let from = Program {
+        let from = TestedProgram {
             path: PathBuf::from("/old/squall"),
             version: "0.0.9".into(),
             sha256: "0".into(),
@@ -185,11 +187,12 @@ mod tests {
             release: None,
             starts: None,
         };
-        let versions = Upgrade { from, schema_bug: false }.open(&plan).unwrap();
+        let versions = RollingUpgrade { from, schema_bug: false }.open(&plan).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let mut is_old = vec![versions.is_old("n1")];
         for injection in &plan.schedule {
-            let turn = runtime.block_on(versions.turn(&injection.fault)).expect("each is one");
+            let turn =
+                runtime.block_on(versions.begin_switch(&injection.fault)).expect("each is one");
             turn.change_program();
             is_old.push(versions.is_old("n1"));
         }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_checker::judge::account::ObjectKind;
+use squall_checker::check::evidence::ObjectKind;
 use squall_workloads::{
-    Argument, Function, Kind, Operation, Options, Request, TransactionKind, Transactions, Workload,
+    ClientFunction, ClientOperation, OperationArgument, Options, StoreRequest, TransactionWorkload,
+    TransactionWorkloadKind, Workload, WorkloadKind,
 };
 
-use super::mixed::{MIXED, Mixed, OpenPart};
-use crate::client::final_reads::{Share, probes, shares, transaction_shares};
+use super::mixed::{MIXED, MixedWorkload, OpenWorkloadPart};
+use crate::client::final_reads::{NodeReads, assign_reads, assign_transactions, probe_requests};
 use crate::systems::SystemPlan;
 
 /// The workload that clients run.
@@ -39,7 +40,7 @@ pub enum WorkloadPlan {
     /// Locks that clients acquire and release.
     Lock(Options),
     /// Several workloads that run concurrently.
-    Mixed(Mixed),
+    Mixed(MixedWorkload),
 }
 
 /// An instantiated workload, which generates the clients' requests.
@@ -48,18 +49,18 @@ pub enum OpenWorkload {
     /// Operations on individual objects, such as registers.
     Objects(Workload),
     /// Transactions, or operations on queues or locks.
-    Transactions(Transactions),
+    Transactions(TransactionWorkload),
     /// Several workloads that run side by side.
-    Mixed(Vec<OpenPart>),
+    Mixed(Vec<OpenWorkloadPart>),
 }
 
 impl OpenWorkload {
     /// Returns the final reads for each live node, given the keys that may have been written.
-    pub(crate) fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<Share> {
+    pub(crate) fn final_reads(&self, keys: &BTreeSet<Arc<str>>, live: &[String]) -> Vec<NodeReads> {
         match self {
-            OpenWorkload::Objects(workload) => shares(workload.kind().read(), keys, live),
+            OpenWorkload::Objects(workload) => assign_reads(workload.kind().read(), keys, live),
             OpenWorkload::Transactions(workload) => {
-                transaction_shares(&workload.final_reads(keys), live)
+                assign_transactions(&workload.final_reads(keys), live)
             }
             // Each part has its own final readers; see `final_read_parts`.
             OpenWorkload::Mixed(_) => Vec::new(),
@@ -67,13 +68,15 @@ impl OpenWorkload {
     }
 
     /// Returns the requests that test whether a node rejects operations.
-    pub(crate) fn probes(&self, keys: &BTreeSet<Arc<str>>) -> Vec<Request> {
+    pub(crate) fn probes(&self, keys: &BTreeSet<Arc<str>>) -> Vec<StoreRequest> {
         match self {
             OpenWorkload::Objects(workload) => {
-                let read = |key| Operation::new(workload.kind().read(), key, Argument::None);
-                keys.first().cloned().map(read).map(Request::from).into_iter().collect()
+                let read = |key| {
+                    ClientOperation::new(workload.kind().read(), key, OperationArgument::None)
+                };
+                keys.first().cloned().map(read).map(StoreRequest::from).into_iter().collect()
             }
-            OpenWorkload::Transactions(workload) => probes(workload.final_reads(keys)),
+            OpenWorkload::Transactions(workload) => probe_requests(workload.final_reads(keys)),
             OpenWorkload::Mixed(_) => Vec::new(),
         }
     }
@@ -81,51 +84,51 @@ impl OpenWorkload {
 
 impl WorkloadPlan {
     /// Creates the workload for objects of the given kind.
-    pub fn of(kind: Kind, options: Options) -> WorkloadPlan {
+    pub fn from_kind(kind: WorkloadKind, options: Options) -> WorkloadPlan {
         match kind {
-            Kind::Register => WorkloadPlan::Register(options),
-            Kind::Counter => WorkloadPlan::Counter(options),
-            Kind::Set => WorkloadPlan::Set(options),
+            WorkloadKind::Register => WorkloadPlan::Register(options),
+            WorkloadKind::Counter => WorkloadPlan::Counter(options),
+            WorkloadKind::Set => WorkloadPlan::Set(options),
         }
     }
 
     /// Returns the workload called `name`, or `None` if the name is unknown or `mixed`.
     pub fn named(name: &str, options: Options) -> Option<WorkloadPlan> {
-        if let Some(kind) = Kind::named(name) {
-            return Some(WorkloadPlan::of(kind, options));
+        if let Some(kind) = WorkloadKind::from_name(name) {
+            return Some(WorkloadPlan::from_kind(kind, options));
         }
-        Some(match TransactionKind::named(name)? {
-            TransactionKind::ListAppend => WorkloadPlan::ListAppend(options),
-            TransactionKind::RwRegister => WorkloadPlan::RwRegister(options),
-            TransactionKind::Bank => WorkloadPlan::Bank(options),
-            TransactionKind::LongFork => WorkloadPlan::LongFork(options),
-            TransactionKind::WriteSkew => WorkloadPlan::WriteSkew(options),
-            TransactionKind::Queue => WorkloadPlan::Queue(options),
-            TransactionKind::Lock => WorkloadPlan::Lock(options),
+        Some(match TransactionWorkloadKind::from_name(name)? {
+            TransactionWorkloadKind::ListAppend => WorkloadPlan::ListAppend(options),
+            TransactionWorkloadKind::RwRegister => WorkloadPlan::RwRegister(options),
+            TransactionWorkloadKind::Bank => WorkloadPlan::Bank(options),
+            TransactionWorkloadKind::LongFork => WorkloadPlan::LongFork(options),
+            TransactionWorkloadKind::WriteSkew => WorkloadPlan::WriteSkew(options),
+            TransactionWorkloadKind::Queue => WorkloadPlan::Queue(options),
+            TransactionWorkloadKind::Lock => WorkloadPlan::Lock(options),
             _ => return None,
         })
     }
 
     /// Returns the kind of object for a single-object workload, or `None` for any other.
-    pub fn objects(&self) -> Option<Kind> {
+    pub fn objects(&self) -> Option<WorkloadKind> {
         match self {
-            WorkloadPlan::Register(_) => Some(Kind::Register),
-            WorkloadPlan::Counter(_) => Some(Kind::Counter),
-            WorkloadPlan::Set(_) => Some(Kind::Set),
+            WorkloadPlan::Register(_) => Some(WorkloadKind::Register),
+            WorkloadPlan::Counter(_) => Some(WorkloadKind::Counter),
+            WorkloadPlan::Set(_) => Some(WorkloadKind::Set),
             _ => None,
         }
     }
 
     /// Returns the kind of transactions for a transactional workload, or `None` for any other.
-    pub fn transactions(&self) -> Option<TransactionKind> {
+    pub fn transactions(&self) -> Option<TransactionWorkloadKind> {
         match self {
-            WorkloadPlan::ListAppend(_) => Some(TransactionKind::ListAppend),
-            WorkloadPlan::RwRegister(_) => Some(TransactionKind::RwRegister),
-            WorkloadPlan::Bank(_) => Some(TransactionKind::Bank),
-            WorkloadPlan::LongFork(_) => Some(TransactionKind::LongFork),
-            WorkloadPlan::WriteSkew(_) => Some(TransactionKind::WriteSkew),
-            WorkloadPlan::Queue(_) => Some(TransactionKind::Queue),
-            WorkloadPlan::Lock(_) => Some(TransactionKind::Lock),
+            WorkloadPlan::ListAppend(_) => Some(TransactionWorkloadKind::ListAppend),
+            WorkloadPlan::RwRegister(_) => Some(TransactionWorkloadKind::RwRegister),
+            WorkloadPlan::Bank(_) => Some(TransactionWorkloadKind::Bank),
+            WorkloadPlan::LongFork(_) => Some(TransactionWorkloadKind::LongFork),
+            WorkloadPlan::WriteSkew(_) => Some(TransactionWorkloadKind::WriteSkew),
+            WorkloadPlan::Queue(_) => Some(TransactionWorkloadKind::Queue),
+            WorkloadPlan::Lock(_) => Some(TransactionWorkloadKind::Lock),
             WorkloadPlan::Register(_)
             | WorkloadPlan::Counter(_)
             | WorkloadPlan::Set(_)
@@ -156,12 +159,12 @@ impl WorkloadPlan {
     pub(crate) fn parts(&self) -> Vec<&WorkloadPlan> {
         match self {
             WorkloadPlan::Mixed(mixed) => mixed.parts().collect(),
-            one => vec![one],
+            single => vec![single],
         }
     }
 
     /// Returns true for transactional and mixed workloads.
-    pub(crate) fn has_more_than_objects(&self) -> bool {
+    pub(crate) fn is_transactional_or_mixed(&self) -> bool {
         self.objects().is_none()
     }
 
@@ -169,7 +172,7 @@ impl WorkloadPlan {
     pub(crate) fn set_seed(&mut self, seed: u64) {
         match self {
             WorkloadPlan::Mixed(mixed) => mixed.set_seed(seed),
-            one => one.options_mut().seed = seed,
+            single => single.options_mut().seed = seed,
         }
     }
 
@@ -177,7 +180,7 @@ impl WorkloadPlan {
     pub(crate) fn set_rate(&mut self, rate: u32) {
         match self {
             WorkloadPlan::Mixed(mixed) => mixed.set_rate(rate),
-            one => one.options_mut().rate = rate,
+            single => single.options_mut().rate = rate,
         }
     }
 
@@ -216,8 +219,8 @@ impl WorkloadPlan {
 
     /// Returns the workload's name, as used in `--workload`.
     pub fn name(&self) -> &'static str {
-        let of_transactions = || self.transactions().map(TransactionKind::name);
-        let name = self.objects().map(Kind::name).or_else(of_transactions);
+        let transaction_name = || self.transactions().map(TransactionWorkloadKind::name);
+        let name = self.objects().map(WorkloadKind::name).or_else(transaction_name);
         name.unwrap_or(MIXED)
     }
 
@@ -237,10 +240,10 @@ impl WorkloadPlan {
         let options = self.options().clone();
         Ok(match (self.objects(), self.transactions()) {
             (_, Some(kind)) => OpenWorkload::Transactions(
-                Transactions::new(kind, options)?.with_lasting_keys(lasting_keys)?,
+                TransactionWorkload::new(kind, options)?.with_lasting_keys(lasting_keys)?,
             ),
             (kind, None) => {
-                let workload = Workload::new(kind.unwrap_or(Kind::Register), options)?;
+                let workload = Workload::new(kind.unwrap_or(WorkloadKind::Register), options)?;
                 OpenWorkload::Objects(workload.with_lasting_keys(lasting_keys)?)
             }
         })
@@ -248,7 +251,7 @@ impl WorkloadPlan {
 
     /// Returns the functions that clients will invoke; empty unless this is a single-object
     /// workload.
-    pub(crate) fn functions(&self) -> Vec<Function> {
+    pub(crate) fn functions(&self) -> Vec<ClientFunction> {
         self.objects().map(|kind| kind.functions(self.options())).unwrap_or_default()
     }
 
@@ -256,22 +259,22 @@ impl WorkloadPlan {
     ///
     /// # Errors
     /// A message that names the unsupported operation.
-    pub(super) fn fits(&self, system: &SystemPlan) -> Result<(), String> {
+    pub(super) fn check_supported_by(&self, system: &SystemPlan) -> Result<(), String> {
         if let WorkloadPlan::Mixed(mixed) = self {
-            return mixed.parts().try_for_each(|part| part.fits(system));
+            return mixed.parts().try_for_each(|part| part.check_supported_by(system));
         }
         let (name, workload) = (system.name(), self.name());
-        if self.transactions().is_some_and(TransactionKind::is_alone) {
-            let able = system.settings().queues_and_locks();
-            return able.map_err(|why| format!("cannot run the workload `{workload}`: {why}"));
+        if self.transactions().is_some_and(TransactionWorkloadKind::is_single_op) {
+            let support = system.settings().check_queue_and_lock_support();
+            return support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"));
         }
         if self.transactions().is_some() {
-            let able = system.settings().transactions();
-            return able
+            let support = system.settings().check_transaction_support();
+            return support
                 .map_err(|why| format!("the workload `{workload}` needs transactions: {why}"));
         }
-        let had = system.functions();
-        match self.functions().into_iter().find(|f| !had.contains(f)) {
+        let supported = system.functions();
+        match self.functions().into_iter().find(|f| !supported.contains(f)) {
             None => Ok(()),
             Some(missing) => Err(format!(
                 "`{name}` does not support the operation {missing:?}, which the workload \

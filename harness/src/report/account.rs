@@ -1,13 +1,13 @@
 //! Summarises in one sentence the evidence that a run's verdict rests on.
 
-use squall_checker::judge::account::{Account, ObjectKind, WorkloadAccount};
+use squall_checker::check::evidence::{ObjectKind, RunEvidence, WorkloadEvidence};
 
-use super::words::{count, percent, plural};
+use super::formatting::{format_count, percent, plural};
 
 /// Returns a summary such as `4 812 acknowledged writes on 126 keys, all keys covered by the final
 /// reads; 3 leader changes; 61 % of operations were concurrent`.
-pub(super) fn sentence(account: &Account) -> String {
-    let mut facts = vec![writes(&account.workloads)];
+pub(super) fn evidence_summary(account: &RunEvidence) -> String {
+    let mut facts = vec![describe_writes(&account.workloads)];
     facts.extend(
         account
             .writes_after_last_heal
@@ -21,8 +21,8 @@ pub(super) fn sentence(account: &Account) -> String {
     facts.join("; ")
 }
 
-fn writes(workloads: &[WorkloadAccount]) -> String {
-    let sum = |figure: fn(&WorkloadAccount) -> u64| workloads.iter().map(figure).sum::<u64>();
+fn describe_writes(workloads: &[WorkloadEvidence]) -> String {
+    let sum = |figure: fn(&WorkloadEvidence) -> u64| workloads.iter().map(figure).sum::<u64>();
     let are_all = |kind: ObjectKind| workloads.iter().all(|workload| workload.objects == kind);
     let noun =
         [(ObjectKind::Keys, "key"), (ObjectKind::Queues, "queue"), (ObjectKind::Accounts, "bank")]
@@ -40,6 +40,6 @@ fn writes(workloads: &[WorkloadAccount]) -> String {
         }
         0 if n_changed == 1 => format!("{changed}, covered by the final reads"),
         0 => format!("{changed}, all {noun}s covered by the final reads"),
-        _ => format!("{changed}, {} not covered by the final reads", count(n_unread)),
+        _ => format!("{changed}, {} not covered by the final reads", format_count(n_unread)),
     }
 }

@@ -8,7 +8,7 @@ const OMITTED: &str = "  … more in report.txt, or with `--verbose`\n";
 
 /// How much a reader needs a paragraph of the verdict, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Importance {
+pub(super) enum ParagraphImportance {
     /// Never shown in the brief output.
     VerboseOnly,
     Background,
@@ -25,22 +25,22 @@ pub(super) enum Importance {
 
 /// One or more printed lines, which are kept or omitted together.
 #[derive(Debug)]
-pub(super) struct Paragraph {
-    pub(super) importance: Importance,
+pub(super) struct ReportParagraph {
+    pub(super) importance: ParagraphImportance,
     pub(super) text: String,
 }
 
 /// Joins the paragraphs, omitting the least important ones until at most `lines_max` lines remain.
 /// A final line says so if anything was omitted for lack of room.
-pub(super) fn fit(mut paragraphs: Vec<Paragraph>, lines_max: usize) -> String {
-    paragraphs.retain(|paragraph| paragraph.importance != Importance::VerboseOnly);
+pub(super) fn fit_to_lines(mut paragraphs: Vec<ReportParagraph>, lines_max: usize) -> String {
+    paragraphs.retain(|paragraph| paragraph.importance != ParagraphImportance::VerboseOnly);
     let mut footer = "";
     loop {
         let texts = paragraphs.iter().map(|paragraph| paragraph.text.as_str());
         let text: String = texts.chain([footer]).collect();
         // Among equally important paragraphs, remove the last one first.
         let least = (0..paragraphs.len()).rev().min_by_key(|&index| paragraphs[index].importance);
-        match least.filter(|&index| paragraphs[index].importance != Importance::Verdict) {
+        match least.filter(|&index| paragraphs[index].importance != ParagraphImportance::Verdict) {
             Some(index) if text.lines().count() > lines_max => paragraphs.remove(index),
             _ => return text,
         };
@@ -54,15 +54,16 @@ mod tests {
 
     fn fitted(lines_max: usize) -> String {
         let paragraphs = [
-            (Importance::Context, "what ran\n"),
-            (Importance::Verdict, "INVALID\n"),
-            (Importance::Evidence, "first\n"),
-            (Importance::Evidence, "second\n"),
-            (Importance::Note, "a note\non two lines\n"),
-            (Importance::VerboseOnly, "counters\n"),
+            (ParagraphImportance::Context, "what ran\n"),
+            (ParagraphImportance::Verdict, "INVALID\n"),
+            (ParagraphImportance::Evidence, "first\n"),
+            (ParagraphImportance::Evidence, "second\n"),
+            (ParagraphImportance::Note, "a note\non two lines\n"),
+            (ParagraphImportance::VerboseOnly, "counters\n"),
         ];
-        let paragraph = |(importance, text): (_, &str)| Paragraph { importance, text: text.into() };
-        fit(paragraphs.map(paragraph).into(), lines_max)
+        let paragraph =
+            |(importance, text): (_, &str)| ReportParagraph { importance, text: text.into() };
+        fit_to_lines(paragraphs.map(paragraph).into(), lines_max)
     }
 
     #[test]

@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use squall_checker::check::evidence::{RunEvidence, store_refusal};
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::judge::account::{Account, refusal};
-use squall_checker::judge::timeline::Timeline;
 
 use super::losses::{self, PowerLoss};
 use super::outages::Outages;
-use super::{Extent, Report};
+use super::{Report, ReportExtent};
 
 /// The parts of a report that the released structs `Report` and `Numbers` have no fields for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Evidence {
+pub(super) struct ReportEvidence {
     /// Summary of what a recorded run confirmed and what it could not observe.
-    pub(super) account: Option<Account>,
+    pub(super) account: Option<RunEvidence>,
     pub(super) outages: Outages,
     pub(super) losses: Vec<PowerLoss>,
     /// The store's response to each fault that it refused, by fault number.
@@ -24,19 +24,22 @@ pub(super) struct Evidence {
     pub(super) ignored_fields: Vec<String>,
 }
 
-impl Evidence {
+impl ReportEvidence {
     /// Collects the evidence. For another tool's history, outages are measured only if latencies
     /// are.
-    pub(super) fn of(history: &History, extent: Extent) -> Evidence {
-        let timeline = Timeline::of(history);
-        let account = Account::of(history, &timeline);
+    pub(super) fn from_history(history: &History, extent: ReportExtent) -> ReportEvidence {
+        let timeline = Timeline::from_history(history);
+        let account = RunEvidence::from_history(history, &timeline);
         let is_measured = account.is_some() || extent.latencies;
-        let outages =
-            if is_measured { Outages::of(history, &timeline) } else { Outages::default() };
+        let outages = if is_measured {
+            Outages::from_history(history, &timeline)
+        } else {
+            Outages::default()
+        };
         // Without operations the cluster never started, so there is nothing to summarise.
         let account = account.filter(|_| !history.operations.is_empty());
-        let (losses, refusals) = (losses::of(history), refusals(&timeline));
-        Evidence { account, outages, losses, refusals, ignored_fields: Vec::new() }
+        let (losses, refusals) = (losses::read_power_losses(history), fault_refusals(&timeline));
+        ReportEvidence { account, outages, losses, refusals, ignored_fields: Vec::new() }
     }
 }
 
@@ -49,6 +52,6 @@ impl Report {
 }
 
 /// Returns the store's response to each fault that it refused, by fault number.
-pub(super) fn refusals(timeline: &Timeline) -> BTreeMap<u64, String> {
-    timeline.injections.iter().filter_map(|it| Some((it.id, refusal(it)?))).collect()
+pub(super) fn fault_refusals(timeline: &Timeline) -> BTreeMap<u64, String> {
+    timeline.injections.iter().filter_map(|it| Some((it.id, store_refusal(it)?))).collect()
 }

@@ -5,20 +5,20 @@ use std::path::Path;
 
 use anstyle::AnsiColor;
 use serde_json::Value;
-use squall_checker::history::mark::Header;
+use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 use squall_workloads::MISMATCH;
 
 use super::Report;
-use super::text::set_off;
-use super::untried;
-use super::words::{shown, wrapped};
-use crate::plan::PLAN;
-use crate::results::{RunFolder, STANDARD_INPUT};
+use super::formatting::{escape_text, wrap_text};
+use super::text::join_after_blank_line;
+use super::untested;
+use crate::plan::PLAN_FIELD;
+use crate::results::{RunDirectory, STANDARD_INPUT};
 
 /// The command that produced the report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Done {
+pub enum CompletedCommand {
     /// `squall run`.
     Run,
     /// `squall check`.
@@ -33,57 +33,77 @@ pub enum Done {
 /// `input` is the input path as the user typed it. A run directory is named by its own path
 /// instead, because `input` may be a short name that depends on a results directory given in
 /// another option.
-pub fn text(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -> String {
-    set_off(&list(report, done, typed, folder).iter().map(|hint| styled(hint)).collect::<Vec<_>>())
+pub fn format_hints(
+    report: &Report,
+    command: CompletedCommand,
+    input: &Path,
+    run_dir: Option<&RunDirectory>,
+) -> String {
+    join_after_blank_line(
+        &collect_hints(report, command, input, run_dir)
+            .iter()
+            .map(|hint| style_hint(hint))
+            .collect::<Vec<_>>(),
+    )
 }
 
 /// Returns at most two hints for the brief output. `--numbers` is suggested only if nothing else
 /// is.
-pub(super) fn brief(report: &Report, folder: &RunFolder) -> String {
-    let mut hints = list(report, Done::Run, &folder.typed(), Some(folder));
+pub(super) fn format_brief_hints(report: &Report, run_dir: &RunDirectory) -> String {
+    let mut hints =
+        collect_hints(report, CompletedCommand::Run, &run_dir.display_path(), Some(run_dir));
     hints.pop();
     if hints.is_empty() {
-        hints.push(numbers_hint(&report.objects.check_command(&pasted(&folder.typed()))));
+        hints.push(numbers_hint(
+            &report.objects.check_command(&shell_quote_path(&run_dir.display_path())),
+        ));
     }
-    hints.iter().take(2).map(|hint| styled(hint) + "\n").collect()
+    hints.iter().take(2).map(|hint| style_hint(hint) + "\n").collect()
 }
 
-fn numbers_hint(check: &str) -> String {
-    format!("show latencies and the effect of each fault: `{check} --numbers`")
+fn numbers_hint(check_command: &str) -> String {
+    format!("show latencies and the effect of each fault: `{check_command} --numbers`")
 }
 
-fn styled(hint: &str) -> String {
+fn style_hint(hint: &str) -> String {
     let style = AnsiColor::Cyan.on_default();
-    let lines = wrapped(&shown(hint), "hint: ", "  ");
+    let lines = wrap_text(&escape_text(hint), "hint: ", "  ");
     lines.trim_end().replacen("hint:", &format!("{style}hint:{style:#}"), 1)
 }
 
 /// Returns all hints, most specific first. After a run, the last one says how to check it again.
-fn list(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -> Vec<String> {
+fn collect_hints(
+    report: &Report,
+    command: CompletedCommand,
+    input: &Path,
+    run_dir: Option<&RunDirectory>,
+) -> Vec<String> {
     let mut hints = Vec::new();
-    let named = pasted(&folder.map_or_else(|| typed.to_path_buf(), RunFolder::typed));
+    let path_arg =
+        shell_quote_path(&run_dir.map_or_else(|| input.to_path_buf(), RunDirectory::display_path));
     let verdict = report.judgement.verdict;
-    let check = report.objects.check_command(&named);
+    let check = report.objects.check_command(&path_arg);
     // A replay is checked against the built-in model, not an external one.
     let can_replay = verdict == Verdict::Invalid && report.objects.model_program.is_none();
-    if folder.is_some_and(|folder| folder.exact().is_dir()) {
+    if run_dir.is_some_and(|run_dir| run_dir.recording_dir().is_dir()) {
         hints.push(format!(
-            "replay the recording deterministically: `squall replay {named} --exact`"
+            "replay the recording deterministically: `squall replay {path_arg} --exact`"
         ));
-    } else if can_replay && folder.is_some_and(|folder| folder.plan().exists()) {
+    } else if can_replay && run_dir.is_some_and(|run_dir| run_dir.plan().exists()) {
         hints.push(format!(
-            "see how often the violation reproduces: `squall replay {named} --runs 10`"
+            "see how often the violation reproduces: `squall replay {path_arg} --runs 10`"
         ));
     }
-    let is_file = folder.is_none() && typed != Path::new(STANDARD_INPUT);
-    if verdict == Verdict::Invalid && is_file && matches!(done, Done::Check { .. }) {
+    let is_file = run_dir.is_none() && input != Path::new(STANDARD_INPUT);
+    if verdict == Verdict::Invalid && is_file && matches!(command, CompletedCommand::Check { .. }) {
         if can_replay && report.header.is_some() {
-            hints
-                .push(format!("try to reproduce the violation: `squall replay {named} --runs 10`"));
+            hints.push(format!(
+                "try to reproduce the violation: `squall replay {path_arg} --runs 10`"
+            ));
         }
         hints.push(format!("write an HTML report: `{check} --report report.html`"));
     }
-    if has_failed_write(report) && is_described(report) {
+    if has_failed_write(report) && uses_cluster_file(report) {
         hints.push(
             "a read returned a value whose write was reported as failed; `squall doctor FILE` \
              shows whether the store or its client is at fault"
@@ -91,19 +111,21 @@ fn list(report: &Report, done: Done, typed: &Path, folder: Option<&RunFolder>) -
         );
     }
     // A vacuous verdict already includes its own advice.
-    if verdict == Verdict::HarnessError && is_described(report) {
+    if verdict == Verdict::HarnessError && uses_cluster_file(report) {
         // The cluster file is a more likely cause than the machine.
-        hints.push(format!("read the node logs: `tail {named}/nodes/*/log.txt`"));
+        hints.push(format!("read the node logs: `tail {path_arg}/nodes/*/log.txt`"));
     } else if verdict == Verdict::HarnessError && report.header.is_some() {
         hints.push("check what this machine supports: `squall doctor`".into());
     }
-    if let Some(untried) = untried::of(report) {
-        hints.push(format!("this run did not test {}; try `{}`", untried.what, untried.command));
+    if let Some(untried) = untested::find_untested(report) {
+        hints.push(format!("this run did not test {}; try `{}`", untried.names, untried.command));
     }
-    match done {
-        Done::Run => hints.push(format!("check the saved history again: `squall check {named}`")),
-        Done::Check { numbers: false } => hints.push(numbers_hint(&check)),
-        Done::Check { numbers: true } => {}
+    match command {
+        CompletedCommand::Run => {
+            hints.push(format!("check the saved history again: `squall check {path_arg}`"))
+        }
+        CompletedCommand::Check { numbers: false } => hints.push(numbers_hint(&check)),
+        CompletedCommand::Check { numbers: true } => {}
     }
     hints
 }
@@ -118,28 +140,32 @@ fn has_failed_write(report: &Report) -> bool {
 }
 
 /// Returns whether the run used a cluster file, and therefore a third-party client.
-pub(super) fn is_described(report: &Report) -> bool {
+pub(super) fn uses_cluster_file(report: &Report) -> bool {
     has_cluster_file(report.header.as_ref())
 }
 
 /// Returns whether the plan in `header` includes a cluster file.
-pub(super) fn has_cluster_file(header: Option<&Header>) -> bool {
-    let plan = header.and_then(|header| header.extra.get(PLAN));
+pub(super) fn has_cluster_file(header: Option<&HistoryHeader>) -> bool {
+    let plan = header.and_then(|header| header.extra.get(PLAN_FIELD));
     plan.is_some_and(|plan| !plan["system"]["cluster-file"].is_null())
 }
 
 /// Formats a path as a shell argument, quoting it only if necessary.
-pub(crate) fn pasted(path: &Path) -> String {
+pub(crate) fn shell_quote_path(path: &Path) -> String {
     // An empty path means the current directory.
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
     let text = path.to_string_lossy();
-    let plain = |char: char| char.is_ascii_alphanumeric() || "_./-=:+@,%".contains(char);
-    if !text.is_empty() && text.chars().all(plain) {
+    let is_safe = |char: char| char.is_ascii_alphanumeric() || "_./-=:+@,%".contains(char);
+    if !text.is_empty() && text.chars().all(is_safe) {
         text.into_owned()
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{CompletedCommand as Done, format_hints as text};
 
 #[cfg(test)]
 mod tests {
@@ -147,8 +173,8 @@ mod tests {
 
     #[test]
     fn a_path_is_quoted_only_where_a_shell_needs_it() {
-        assert_eq!(pasted(Path::new("results/latest")), "results/latest");
-        assert_eq!(pasted(Path::new("")), ".");
-        assert_eq!(pasted(Path::new("my runs/it's")), r"'my runs/it'\''s'");
+        assert_eq!(shell_quote_path(Path::new("results/latest")), "results/latest");
+        assert_eq!(shell_quote_path(Path::new("")), ".");
+        assert_eq!(shell_quote_path(Path::new("my runs/it's")), r"'my runs/it'\''s'");
     }
 }

@@ -3,29 +3,29 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use squall_checker::judge::account::Account;
-use squall_checker::judge::{Class, RuleFinding};
+use squall_checker::check::evidence::RunEvidence;
+use squall_checker::check::{RuleFinding, ViolationClass};
 use squall_checker::verdict::Verdict;
 
 use super::losses::PowerLoss;
-use super::moment::broke_ns;
-use super::numbers::Numbers;
-use super::objects::Objects;
+use super::objects::CheckedObjects;
 use super::outages::Outages;
-use super::{Report, isolation, known};
+use super::stats::RunStats;
+use super::violation_time::violation_span_ns;
+use super::{Report, isolation, known_bugs};
 use crate::codec;
-use crate::systems::known::Explanation;
+use crate::systems::known::KnownBugMatch;
 
 /// Format version. Fields may be added without changing it, so readers must skip unknown fields.
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 #[derive(Serialize)]
-struct VerdictFile<'a> {
+struct VerdictJson<'a> {
     squall_verdict: u32,
     /// The overall verdict, placed near the top for human readers.
     verdict: Verdict,
     #[serde(skip_serializing_if = "Option::is_none")]
-    class: Option<Class>,
+    class: Option<ViolationClass>,
     interrupted: bool,
     exit_code: u8,
     /// Start and end of the violation that decided the verdict, on the history's time axis.
@@ -44,7 +44,7 @@ struct VerdictFile<'a> {
     ignored_fields: &'a [String],
     /// Summary of what a recorded run confirmed and what it could not observe.
     #[serde(skip_serializing_if = "Option::is_none")]
-    account: Option<&'a Account>,
+    account: Option<&'a RunEvidence>,
     outages: Outages,
     /// The files that power failures damaged or removed.
     #[serde(skip_serializing_if = "<[PowerLoss]>::is_empty")]
@@ -54,12 +54,12 @@ struct VerdictFile<'a> {
     refused_faults: &'a BTreeMap<u64, String>,
     /// Known bugs in the tested release that could explain the verdict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    known_bugs: Vec<Explanation>,
+    known_bugs: Vec<KnownBugMatch>,
     /// Isolation levels; present only for transactional histories.
     #[serde(skip_serializing_if = "Option::is_none")]
-    isolation: Option<isolation::Summary>,
-    linearizability: &'a Objects,
-    numbers: &'a Numbers,
+    isolation: Option<isolation::IsolationSummary>,
+    linearizability: &'a CheckedObjects,
+    numbers: &'a RunStats,
 }
 
 /// A summary of the witness. The full witness is in `witness.txt` and `witness.jsonl`.
@@ -72,36 +72,36 @@ struct WitnessSummary<'a> {
 }
 
 /// Returns the contents of `verdict.json`.
-pub(super) fn verdict(report: &Report) -> String {
-    let (judgement, evidence) = (&report.judgement, &report.objects.evidence);
-    let file = VerdictFile {
-        squall_verdict: FORMAT,
-        verdict: judgement.verdict,
-        class: judgement.decisive().and_then(|finding| finding.class),
-        interrupted: judgement.interrupted,
+pub(super) fn render_verdict_json(report: &Report) -> String {
+    let (result, evidence) = (&report.judgement, &report.objects.evidence);
+    let file = VerdictJson {
+        squall_verdict: FORMAT_VERSION,
+        verdict: result.verdict,
+        class: result.decisive_finding().and_then(|finding| finding.class),
+        interrupted: result.interrupted,
         exit_code: report.exit_code(),
-        broke_ns: broke_ns(judgement).filter(|_| judgement.verdict == Verdict::Invalid),
+        broke_ns: violation_span_ns(result).filter(|_| result.verdict == Verdict::Invalid),
         run: report.header.as_ref().map(|header| header.run.as_str()),
         seed: report.header.as_ref().map(|header| header.seed),
-        findings: &judgement.findings,
-        witness: judgement.witness.as_ref().map(|witness| WitnessSummary {
+        findings: &result.findings,
+        witness: result.witness.as_ref().map(|witness| WitnessSummary {
             key: witness.key.as_deref(),
             n_operations: witness.operations.len(),
             sentence: &witness.sentence,
             because: &witness.because,
         }),
-        notes: &judgement.notes,
+        notes: &result.notes,
         ignored_fields: &evidence.ignored_fields,
         account: evidence.account.as_ref(),
         outages: evidence.outages,
         power_losses: &evidence.losses,
         refused_faults: &evidence.refusals,
-        known_bugs: known::bugs(report),
-        isolation: judgement.levels.as_ref().map(isolation::Summary::of),
+        known_bugs: known_bugs::known_bugs(report),
+        isolation: result.levels.as_ref().map(isolation::IsolationSummary::from_levels),
         linearizability: &report.objects,
         numbers: &report.numbers,
     };
-    let mut text = codec::pretty(&file);
+    let mut text = codec::to_pretty_json(&file);
     text.push('\n');
     text
 }

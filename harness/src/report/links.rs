@@ -8,52 +8,54 @@ use std::path::{Component, Path};
 use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
-use crate::results::RunFolder;
+use crate::results::RunDirectory;
 
 /// Maximum number of nodes whose logs are linked.
 const NODES_MAX: usize = 20;
 
 /// Returns the URL of `to` relative to the directory `from`, or `None` if either does not exist.
 /// Symbolic links such as `latest` are resolved.
-pub(crate) fn link(from: &Path, to: &Path) -> Option<String> {
+pub(crate) fn relative_url(from: &Path, to: &Path) -> Option<String> {
     let from = if from.as_os_str().is_empty() { Path::new(".") } else { from };
     let (from, to) = (fs::canonicalize(from).ok()?, fs::canonicalize(to).ok()?);
     let n_same = from.components().zip(to.components()).take_while(|(one, other)| one == other);
     let n_same = n_same.count();
     let up = from.components().skip(n_same).map(|_| "..".to_owned());
-    let down = to.components().skip(n_same).map(|part: Component<'_>| encoded(part.as_os_str()));
+    let down =
+        to.components().skip(n_same).map(|part: Component<'_>| percent_encode(part.as_os_str()));
     Some(up.chain(down).collect::<Vec<_>>().join("/"))
 }
 
-fn encoded(name: &std::ffi::OsStr) -> String {
-    let mut address = String::new();
+fn percent_encode(name: &std::ffi::OsStr) -> String {
+    let mut url = String::new();
     for byte in name.as_encoded_bytes() {
         match byte {
             b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'-' | b'_' | b'.' | b'=' => {
-                address.push(char::from(*byte));
+                url.push(char::from(*byte));
             }
             // Writing to a string cannot fail.
-            byte => drop(write!(address, "%{byte:02X}")),
+            byte => drop(write!(url, "%{byte:02X}")),
         }
     }
-    address
+    url
 }
 
 /// Renders links to a run's report page and node logs, omitting those that do not exist.
-pub(crate) fn of_run(from: &Path, run: &Path) -> Markup {
-    let folder = RunFolder::at(run.to_owned());
-    let page = link(from, &folder.report_page());
-    let names = fs::read_dir(folder.nodes()).into_iter().flatten().flatten();
+pub(crate) fn run_links(from: &Path, run: &Path) -> Markup {
+    let run_dir = RunDirectory::from_path(run.to_owned());
+    let page = relative_url(from, &run_dir.report_page());
+    let names = fs::read_dir(run_dir.nodes()).into_iter().flatten().flatten();
     let names = names.filter_map(|entry| entry.file_name().into_string().ok());
-    let mut logs: Vec<(String, String)> =
-        names.filter_map(|node| Some((link(from, &folder.node(&node).log())?, node))).collect();
+    let mut logs: Vec<(String, String)> = names
+        .filter_map(|node| Some((relative_url(from, &run_dir.node(&node).log())?, node)))
+        .collect();
     logs.light_sort_by(|one, other| one.1.cmp(&other.1));
     html! {
         @if let Some(page) = page { a href=(page) { "the run" } }
         @if !logs.is_empty() {
             span {
                 "logs:"
-                @for (address, node) in logs.iter().take(NODES_MAX) { " " a href=(address) { (node) } }
+                @for (url, node) in logs.iter().take(NODES_MAX) { " " a href=(url) { (node) } }
             }
         }
     }
@@ -64,16 +66,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_leads_from_the_page_to_the_file_and_is_never_markup() {
+    fn urls_are_relative_to_the_page_and_percent_encoded() {
         let root = tempfile::tempdir().unwrap();
-        let (night, run) = (root.path().join("night"), root.path().join("part 0/a%\"<b>"));
-        fs::create_dir_all(&night).unwrap();
+        let (campaign, run) = (root.path().join("night"), root.path().join("part 0/a%\"<b>"));
+        fs::create_dir_all(&campaign).unwrap();
         fs::create_dir_all(&run).unwrap();
         std::os::unix::fs::symlink(&run, root.path().join("latest")).unwrap();
-        let address = "../part%200/a%25%22%3Cb%3E";
-        assert_eq!(link(&night, &run).as_deref(), Some(address));
-        assert_eq!(link(&night, &root.path().join("latest")).as_deref(), Some(address));
-        assert_eq!(link(&night, &root.path().join("missing")), None);
-        assert!(of_run(&night, &run).0.is_empty(), "it left neither a page nor logs");
+        let url = "../part%200/a%25%22%3Cb%3E";
+        assert_eq!(relative_url(&campaign, &run).as_deref(), Some(url));
+        assert_eq!(relative_url(&campaign, &root.path().join("latest")).as_deref(), Some(url));
+        assert_eq!(relative_url(&campaign, &root.path().join("missing")), None);
+        assert!(run_links(&campaign, &run).0.is_empty(), "it left neither a page nor logs");
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::History;
 use squall_checker::sorting::LightSort as _;
 
-use super::words::{plural, shown, tenths};
+use super::formatting::{escape_text, ms_as_seconds, plural};
 use crate::codec;
 
 /// The `f` field of the history line that holds a [`PowerLoss`].
@@ -42,14 +42,14 @@ pub(crate) struct FileLoss {
 }
 
 /// Returns the power losses recorded in `history`, in chronological order.
-pub(super) fn of(history: &History) -> Vec<PowerLoss> {
+pub(super) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
     let lines = history.marks.iter().filter(|mark| mark.event.f == POWER_LOSS);
     lines.filter_map(|mark| codec::from_value(&mark.event.value).ok()).collect()
 }
 
 /// Describes the oldest loss of each of up to `max_files` files. The oldest come first, because a
 /// store that syncs correctly loses only its latest writes.
-pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
+pub(super) fn describe_disk_losses(losses: &[PowerLoss], max_files: usize) -> Vec<String> {
     let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
     for PowerLoss { node, files, .. } in losses {
         for file in files {
@@ -60,10 +60,11 @@ pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
     let mut all: Vec<_> = oldest.into_iter().collect();
     all.light_sort_by_key(|(_, file)| Reverse(file.age_ms));
     let sentence = |((node, path), file): &((&str, &str), &FileLoss)| {
-        let (node, path, bytes) = (shown(node), shown(path), plural(file.bytes, "byte"));
+        let (node, path, bytes) =
+            (escape_text(node), escape_text(path), plural(file.bytes, "byte"));
         let age = match file.age_ms {
             ..1_000 => format!("{} ms", file.age_ms),
-            age_ms => format!("{} s", tenths(age_ms)),
+            age_ms => format!("{} s", ms_as_seconds(age_ms)),
         };
         match file.lost_name {
             true => format!(
@@ -76,14 +77,14 @@ pub(super) fn of_disks(losses: &[PowerLoss], most: usize) -> Vec<String> {
             ),
         }
     };
-    let more = all.len().checked_sub(most).filter(|more| *more > 0);
+    let more = all.len().checked_sub(max_files).filter(|more| *more > 0);
     let more =
         more.map(|more| format!("… and {}; see verdict.json", plural(more as u64, "more file")));
-    all.iter().take(most).map(sentence).chain(more).collect()
+    all.iter().take(max_files).map(sentence).chain(more).collect()
 }
 
 /// Returns one message per node that had files in `/tmp` or `/dev/shm` when its power failed.
-pub(super) fn of_scratch(losses: &[PowerLoss]) -> Vec<String> {
+pub(super) fn describe_scratch_losses(losses: &[PowerLoss]) -> Vec<String> {
     let mut by_node: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
     for loss in losses.iter().filter(|loss| !loss.scratch.is_empty()) {
         let files = by_node.entry(&loss.node).or_default();
@@ -91,14 +92,14 @@ pub(super) fn of_scratch(losses: &[PowerLoss]) -> Vec<String> {
     }
     let sentence = |(node, files): (&str, BTreeMap<&str, u64>)| {
         let name = |(path, bytes): (&&str, &u64)| {
-            format!("`{}` ({})", shown(path), plural(*bytes, "byte"))
+            format!("`{}` ({})", escape_text(path), plural(*bytes, "byte"))
         };
         let named: Vec<String> = files.iter().take(SCRATCH_NAMED_MAX).map(name).collect();
         let more = if files.len() > named.len() { " and more" } else { "" };
         format!(
             "a power failure cleared /tmp and /dev/shm on {}, which contained {}{more}; keep \
              durable data in the node's working directory",
-            shown(node),
+            escape_text(node),
             named.join(", ")
         )
     };

@@ -4,53 +4,53 @@
 use std::borrow::Cow;
 
 use maud::{Markup, PreEscaped, html};
-use squall_checker::escape::visible;
+use squall_checker::escape::printable;
 
 /// Returns a `<style>` element. `css` is not escaped and must be trusted.
-pub(super) fn style(css: &str) -> Markup {
+pub(super) fn style_element(css: &str) -> Markup {
     debug_assert!(!css.contains('<'), "a style sheet of ours holds no markup");
     html! { style { (PreEscaped(css)) } }
 }
 
 /// Returns a `<script>` element. `text` is not escaped and must be trusted.
-pub(super) fn script(text: &str) -> Markup {
+pub(super) fn script_element(text: &str) -> Markup {
     debug_assert!(!text.contains("</"), "a script of ours ends no element");
     html! { script { (PreEscaped(text)) } }
 }
 
 /// Returns a non-executable `<script>` element that carries data. `text` must be JSON or ASCII.
-pub(super) fn data(id: &str, kind: &str, text: &str) -> Markup {
+pub(super) fn data_element(id: &str, mime_type: &str, text: &str) -> Markup {
     // HTML escapes do not work inside a script and `<` could end it, so use JSON's `\u` escapes.
     let is_plain = |c: char| c.is_ascii() && c != '<' && c != '\u{7f}';
     let text: Cow<'_, str> = if text.chars().all(is_plain) {
         text.into()
     } else {
-        let spelled = |c: char| -> String {
+        let escape = |c: char| -> String {
             if is_plain(c) {
                 return c.into();
             }
             c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect()
         };
-        text.chars().map(spelled).collect()
+        text.chars().map(escape).collect()
     };
-    html! { script id=(id) type=(kind) { (PreEscaped(text)) } }
+    html! { script id=(id) type=(mime_type) { (PreEscaped(text)) } }
 }
 
 /// SVG elements that are written self-closing when they are empty.
-const MARKS: [&str; 6] = ["circle", "line", "path", "polygon", "polyline", "rect"];
+const SVG_SHAPES: [&str; 6] = ["circle", "line", "path", "polygon", "polyline", "rect"];
 
 /// Serialises `markup` with one element per line and invisible characters escaped as in `\u{202e}`.
-pub(super) fn written(markup: &Markup) -> String {
+pub(super) fn serialize_markup(markup: &Markup) -> String {
     let mut out = String::with_capacity(markup.0.len() + markup.0.len() / 16);
     let mut rest = markup.0.as_str();
     // `><` occurs only between tags, because `>` is escaped in text.
     while let Some(end) = rest.find("><") {
         let tag = &rest[..end];
         rest = &rest[end + 1..];
-        out.push_str(&spelled(tag));
-        let of_mark =
+        out.push_str(&escape_invisible(tag));
+        let after_end_tag =
             |name: &&'static str| rest.strip_prefix("</")?.strip_prefix(*name)?.strip_prefix('>');
-        if let Some(after) = MARKS.iter().find_map(of_mark) {
+        if let Some(after) = SVG_SHAPES.iter().find_map(after_end_tag) {
             out.push_str("/>");
             rest = after;
         } else {
@@ -60,17 +60,17 @@ pub(super) fn written(markup: &Markup) -> String {
             out.push('\n');
         }
     }
-    out.push_str(&spelled(rest));
+    out.push_str(&escape_invisible(rest));
     out.push('\n');
     out
 }
 
-fn spelled(text: &str) -> Cow<'_, str> {
+fn escape_invisible(text: &str) -> Cow<'_, str> {
     let is_plain = |byte: u8| matches!(byte, b'\n' | b' '..=b'~');
     if text.bytes().all(is_plain) {
         return Cow::Borrowed(text);
     }
-    let lines: Vec<String> = text.split('\n').map(|line| visible(line, usize::MAX)).collect();
+    let lines: Vec<String> = text.split('\n').map(|line| printable(line, usize::MAX)).collect();
     // XML forbids these two characters, but `visible` does not escape them.
     Cow::Owned(lines.join("\n").replace('\u{fffe}', r"\u{fffe}").replace('\u{ffff}', r"\u{ffff}"))
 }
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn text_never_becomes_markup() {
-        let text = written(&html! { text title=(HOSTILE) { (HOSTILE) } });
+        let text = serialize_markup(&html! { text title=(HOSTILE) { (HOSTILE) } });
         assert_eq!(text.matches('<').count(), 2, "{text}");
         assert_eq!(text.matches('"').count(), 2, "{text}");
         assert!(!text.contains(['\u{202e}', '\u{0}', '\u{ffff}']), "{text}");
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn data_cannot_end_its_element() {
         let json = serde_json::to_string(HOSTILE).unwrap();
-        let text = written(&data("d", "application/json", &json));
+        let text = serialize_markup(&data_element("d", "application/json", &json));
         assert_eq!(text.matches('<').count(), 2, "{text}");
         let inside = text.split_once('>').unwrap().1.rsplit_once("</script>").unwrap().0;
         assert_eq!(serde_json::from_str::<String>(inside).unwrap(), HOSTILE);
@@ -102,6 +102,6 @@ mod tests {
     #[test]
     fn elements_stand_on_lines_of_their_own_and_text_stays_together() {
         let tree = html! { g { rect x="1" {} text { "a " b { "b" } } } };
-        assert_eq!(written(&tree), "<g>\n<rect x=\"1\"/>\n<text>a <b>b</b></text></g>\n");
+        assert_eq!(serialize_markup(&tree), "<g>\n<rect x=\"1\"/>\n<text>a <b>b</b></text></g>\n");
     }
 }

@@ -8,28 +8,30 @@
 mod account;
 mod axis;
 mod brief;
+mod compressed_axis;
 mod crash_points;
 pub(crate) mod debug_build;
 mod evidence;
+pub mod formatting;
 pub mod hints;
 mod isolation;
 mod json;
-mod known;
+mod known_bugs;
 pub(crate) mod links;
 pub(crate) mod losses;
 mod markup;
-pub(crate) mod moment;
-pub mod numbers;
-mod numbers_text;
 mod objects;
 pub(crate) mod outages;
 pub(crate) mod page;
+mod palette;
 pub mod progress;
 pub(crate) mod run_page;
 pub(crate) mod runs_page;
 mod sandbox_notes;
 pub(crate) mod serve;
 mod spacetime;
+pub mod stats;
+mod stats_text;
 pub mod stdout;
 mod summary;
 pub(crate) mod svg;
@@ -37,63 +39,61 @@ pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 mod text;
-mod timeline;
-mod tokens;
-mod untried;
+mod untested;
+pub(crate) mod violation_time;
 pub mod witness;
-pub mod words;
 
 use std::path::Path;
 
+use squall_checker::check::CheckResult;
 use squall_checker::history::History;
-use squall_checker::history::mark::Header;
+use squall_checker::history::mark::HistoryHeader;
 use squall_checker::history::operation::Operation;
-use squall_checker::judge::Judgement;
 use squall_checker::trace::NodeTraces;
-use squall_checker::transactions::Levels;
+use squall_checker::transactions::IsolationReport;
 use squall_checker::verdict::Verdict;
 
-use self::numbers::Numbers;
-use self::objects::Objects;
-pub use self::summary::Card;
+use self::objects::CheckedObjects;
+use self::stats::RunStats;
+pub use self::summary::RunCard;
 use crate::exit;
-use crate::results::Page;
-use crate::results::Picture;
-use crate::results::{JudgementFiles, RunFolder};
+use crate::results::DiagramFiles;
+use crate::results::RenderedReport;
+use crate::results::{CheckResultFiles, RunDirectory};
 
 /// The result of checking a history, with its statistics and diagrams.
 #[derive(Debug)]
 pub struct Report {
     /// Header of the run; `None` for another tool's history.
-    pub header: Option<Header>,
+    pub header: Option<HistoryHeader>,
     /// The verdict and its findings.
-    pub judgement: Judgement,
+    pub judgement: CheckResult,
     /// Summary of what was checked, per object.
-    pub objects: Objects,
+    pub objects: CheckedObjects,
     /// Statistics of the operations, such as counts and latencies.
-    pub numbers: Numbers,
+    pub numbers: RunStats,
     /// Diagram of the witness, if a safety property is violated and diagrams were requested.
-    pub picture: Option<Picture>,
+    pub picture: Option<DiagramFiles>,
     /// Space-time diagram of the messages around a violated trace rule, if its events are known.
-    pub spacetime: Option<Picture>,
+    pub spacetime: Option<DiagramFiles>,
 }
 
 /// The inputs of a report page other than the report itself.
 #[derive(Debug, Clone, Copy)]
-pub struct Material<'a> {
+pub struct PageInputs<'a> {
     /// The history that was checked.
     pub history: &'a History,
     /// The nodes' traces, if there are any.
     pub traces: Option<&'a NodeTraces>,
     /// The run directory, which holds the plan and the logs.
-    pub folder: Option<&'a RunFolder>,
+    pub folder: Option<&'a RunDirectory>,
     /// The argument that identifies this run or file in suggested commands.
     pub named: &'a str,
 }
 
 /// Location of the witness, which the report refers to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum WitnessAt {
+pub enum WitnessLocation {
     /// The witness is in files, whose paths are given as the user would type them.
     Files {
         /// Path of `witness.txt`.
@@ -105,20 +105,20 @@ pub enum WitnessAt {
     Inline,
 }
 
-impl WitnessAt {
+impl WitnessLocation {
     /// Returns the location of the witness files in `run_dir`.
-    pub fn folder(folder: &RunFolder) -> WitnessAt {
-        let typed = |file: &Path| folder.as_typed(file).display().to_string();
-        WitnessAt::Files {
-            witness: typed(&folder.witness_text()),
-            spacetime: typed(&folder.spacetime_page()),
+    pub fn in_run_dir(run_dir: &RunDirectory) -> WitnessLocation {
+        let display_path = |file: &Path| run_dir.display_path_of(file).display().to_string();
+        WitnessLocation::Files {
+            witness: display_path(&run_dir.witness_text()),
+            spacetime: display_path(&run_dir.spacetime_page()),
         }
     }
 }
 
 /// Limits on the length of a text report: compact for a terminal, or complete for `report.txt`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct ReportLimits {
     /// Maximum number of findings besides the decisive one.
     findings: usize,
     /// Maximum evidence lines of the decisive finding. Other findings show evidence only in the
@@ -132,12 +132,12 @@ pub struct Limits {
     line_chars: usize,
 }
 
-impl Limits {
+impl ReportLimits {
     /// Limits for a terminal or a CI log. A reader can compare about a dozen faults at a glance.
-    pub const COMPACT: Limits =
-        Limits { findings: 4, evidence: 10, faults: 12, fault_chars: 18, line_chars: 240 };
+    pub const COMPACT: ReportLimits =
+        ReportLimits { findings: 4, evidence: 10, faults: 12, fault_chars: 18, line_chars: 240 };
     /// Limits for `report.txt`, which omits practically nothing.
-    pub const FULL: Limits = Limits {
+    pub const FULL: ReportLimits = ReportLimits {
         findings: usize::MAX,
         evidence: usize::MAX,
         faults: usize::MAX,
@@ -148,125 +148,152 @@ impl Limits {
 
 /// Selects the optional parts of a report. Each costs about as much as a fast-path check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Extent {
+pub struct ReportExtent {
     /// True to compute latencies per operation kind and phase.
     pub latencies: bool,
     /// True to draw diagrams of violations.
     pub pictures: bool,
 }
 
-impl Extent {
+impl ReportExtent {
     /// All optional parts, as stored in a run directory.
-    pub const ALL: Extent = Extent { latencies: true, pictures: true };
+    pub const ALL: ReportExtent = ReportExtent { latencies: true, pictures: true };
 }
 
 /// Returns the operation with the given number, counting from 1 in invocation order, as pages do.
 pub fn operation_at(history: &History, number: u32) -> Option<&Operation> {
-    let order = axis::rows::by_time(history);
-    let place = *order.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
-    history.operations.get(place as usize)
+    let order = axis::rows::invocation_order(history);
+    let index = *order.get(usize::try_from(number).ok()?.checked_sub(1)?)?;
+    history.operations.get(index as usize)
 }
 
 /// Returns the number of `operation`; the inverse of [`operation_at`].
-fn number_of(history: &History, operation: &Operation) -> u64 {
+fn operation_number(history: &History, operation: &Operation) -> u64 {
     let rank = |it: &Operation| (it.invoked_ns, it.invoke_line());
     let before = history.operations.iter().filter(|it| rank(it) < rank(operation));
     before.count() as u64 + 1
 }
 
 /// Draws the transactions that violate a guaranteed isolation level.
-fn of_transactions(history: &History, levels: &Levels) -> Option<Picture> {
-    let run = history.header.as_ref().map(|header| page::crumb(header, &[]));
-    Some(isolation::exhibit(levels)?.picture(&run.unwrap_or_default()))
+fn isolation_violation_picture(
+    history: &History,
+    levels: &IsolationReport,
+) -> Option<DiagramFiles> {
+    let run = history.header.as_ref().map(|header| page::breadcrumb(header, &[]));
+    Some(isolation::violation_section(levels)?.to_files(&run.unwrap_or_default()))
 }
 
 impl Report {
     /// Assembles the report from a history's check result and statistics.
-    pub(crate) fn on(
+    pub(crate) fn from_parts(
         history: &History,
-        extent: Extent,
-        mut judgement: Judgement,
-        numbers: Numbers,
+        extent: ReportExtent,
+        mut result: CheckResult,
+        numbers: RunStats,
     ) -> Report {
-        let objects = Objects::of(history, &judgement.examination, extent);
-        judgement.notes.extend(sandbox_notes::of(history, &objects.evidence, judgement.verdict));
+        let objects = CheckedObjects::new(history, &result.examination, extent);
+        result.notes.extend(sandbox_notes::notes_for_verdict(
+            history,
+            &objects.evidence,
+            result.verdict,
+        ));
         Report {
             header: history.header.clone(),
             objects,
             numbers,
-            picture: judgement
+            picture: result
                 .witness
                 .as_ref()
                 .filter(|_| extent.pictures)
-                .and_then(|witness| Picture::of(history, witness))
+                .and_then(|witness| DiagramFiles::from_witness(history, witness))
                 .or_else(|| {
-                    let is_wanted = extent.pictures && judgement.verdict == Verdict::Invalid;
-                    of_transactions(history, judgement.levels.as_ref().filter(|_| is_wanted)?)
+                    let is_wanted = extent.pictures && result.verdict == Verdict::Invalid;
+                    isolation_violation_picture(
+                        history,
+                        result.levels.as_ref().filter(|_| is_wanted)?,
+                    )
                 }),
-            spacetime: spacetime::picture(history.header.as_ref(), &judgement.findings),
-            judgement,
+            spacetime: spacetime::render_diagram_files(history.header.as_ref(), &result.findings),
+            judgement: result,
         }
     }
 
     /// Returns the process exit code for this report's verdict.
     pub fn exit_code(&self) -> u8 {
-        exit::of_verdict(self.judgement.verdict, self.judgement.interrupted)
+        exit::code_for_verdict(self.judgement.verdict, self.judgement.interrupted)
     }
 
     /// Returns the verdict and its evidence, styled for [`stdout::print`] and ending with a
     /// newline.
-    pub fn verdict_text(&self, witness: &WitnessAt) -> String {
-        text::verdict(self, witness, &Limits::COMPACT)
+    pub fn verdict_text(&self, witness: &WitnessLocation) -> String {
+        text::format_verdict(self, witness, &ReportLimits::COMPACT)
     }
 
     /// Returns the default output of `squall run`: the verdict, the most useful hints, and `link`,
     /// the line that names the report page.
-    pub(crate) fn brief_text(&self, witness: &WitnessAt, folder: &RunFolder, link: &str) -> String {
-        let end = hints::brief(self, folder) + link.trim_start();
-        let paragraphs = text::paragraphs(self, witness, &Limits::COMPACT);
-        brief::fit(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + &end
+    pub(crate) fn brief_text(
+        &self,
+        witness: &WitnessLocation,
+        run_dir: &RunDirectory,
+        link: &str,
+    ) -> String {
+        let end = hints::format_brief_hints(self, run_dir) + link.trim_start();
+        let paragraphs = text::verdict_paragraphs(self, witness, &ReportLimits::COMPACT);
+        brief::fit_to_lines(paragraphs, brief::LINES_MAX.saturating_sub(end.lines().count())) + &end
     }
 
     /// Returns the statistics as a compact block set off by an empty line; empty if there are none.
     pub fn numbers_text(&self) -> String {
-        self.numbers_within(&Limits::COMPACT)
+        self.format_statistics(&ReportLimits::COMPACT)
     }
 
-    fn numbers_within(&self, limits: &Limits) -> String {
-        let mut lines = numbers_text::lines(&self.numbers, &self.objects.evidence, limits);
+    fn format_statistics(&self, limits: &ReportLimits) -> String {
+        let mut lines = stats_text::stats_lines(&self.numbers, &self.objects.evidence, limits);
         if self.judgement.verdict == Verdict::Valid {
-            lines.extend(losses::of_disks(&self.objects.evidence.losses, limits.findings));
+            lines.extend(losses::describe_disk_losses(
+                &self.objects.evidence.losses,
+                limits.findings,
+            ));
         }
-        lines.extend(self.objects.line());
-        if debug_build::recorded(self.header.as_ref()) {
+        lines.extend(self.objects.summary_line());
+        if debug_build::is_from_debug_build(self.header.as_ref()) {
             lines.push(debug_build::WARNING.into());
         }
-        text::set_off(&lines)
+        text::join_after_blank_line(&lines)
     }
 
     /// Renders this report as an HTML page.
-    pub fn page(&self, of: &Material<'_>) -> Page {
-        run_page::page(self, of)
+    pub fn page(&self, inputs: &PageInputs<'_>) -> RenderedReport {
+        run_page::render_run_page(self, inputs)
     }
 
     /// Returns the result files for the run directory, which depend only on the history and traces.
-    pub fn files(&self) -> JudgementFiles {
+    pub fn files(&self) -> CheckResultFiles {
         let witness = self.judgement.witness.as_ref();
-        let at =
-            WitnessAt::Files { witness: "witness.txt".into(), spacetime: "spacetime.html".into() };
-        let verdict = text::verdict(self, &at, &Limits::FULL);
-        let numbers = self.numbers_within(&Limits::FULL);
-        JudgementFiles {
-            verdict: json::verdict(self),
+        let at = WitnessLocation::Files {
+            witness: "witness.txt".into(),
+            spacetime: "spacetime.html".into(),
+        };
+        let verdict = text::format_verdict(self, &at, &ReportLimits::FULL);
+        let numbers = self.format_statistics(&ReportLimits::FULL);
+        CheckResultFiles {
+            verdict: json::render_verdict_json(self),
             report: anstream::adapter::strip_str(&(verdict + &numbers)).to_string(),
             // History lines are JSON, which was parsed as UTF-8, so this conversion loses nothing.
             witness: witness
                 .map(|witness| {
                     (witness.text(), String::from_utf8_lossy(&witness.history_lines()).into_owned())
                 })
-                .or_else(|| witness::transactions::files(&self.judgement)),
+                .or_else(|| witness::transactions::witness_files(&self.judgement)),
             picture: self.picture.clone(),
             spacetime: self.spacetime.clone(),
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    PageInputs as Material, ReportExtent as Extent, ReportLimits as Limits, RunCard as Card,
+    WitnessLocation as WitnessAt, formatting as words, stats as numbers,
+};

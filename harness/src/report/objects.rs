@@ -5,22 +5,22 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Serialize;
+use squall_checker::check::{ModelSource, ObjectCheckReport};
 use squall_checker::history::History;
-use squall_checker::judge::{Chosen, Examination};
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::Extent;
-use super::evidence::Evidence;
-use super::hints::pasted;
-use super::words::{count, plural};
+use super::ReportExtent;
+use super::evidence::ReportEvidence;
+use super::formatting::{format_count, plural};
+use super::hints::shell_quote_path;
 
 /// Maximum number of objects listed individually; a history may have a million keys.
 const LISTED_MAX: usize = 1_000;
 
 /// The per-object check results, as written to `verdict.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Objects {
+pub struct CheckedObjects {
     /// Name of the consistency model, such as `cas-register`.
     pub model: &'static str,
     /// How the model was chosen: `asked` for by the user, `declared` in the header, or `guessed`.
@@ -39,7 +39,7 @@ pub struct Objects {
     pub(crate) model_program: Option<String>,
     /// Stored here because this is the only part of a `Report` that can gain fields.
     #[serde(skip)]
-    pub(super) evidence: Evidence,
+    pub(super) evidence: ReportEvidence,
 }
 
 /// The check result of one object.
@@ -59,9 +59,13 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-impl Objects {
+impl CheckedObjects {
     /// Summarises the per-object results of a check.
-    pub(super) fn of(history: &History, examination: &Examination, extent: Extent) -> Objects {
+    pub(super) fn new(
+        history: &History,
+        examination: &ObjectCheckReport,
+        extent: ReportExtent,
+    ) -> CheckedObjects {
         let mut listed: Vec<_> = examination.objects.iter().collect();
         // The sort is stable, so objects with the same verdict stay in history order.
         listed.light_sort_by_key(|object| std::cmp::Reverse(object.verdict()));
@@ -72,37 +76,37 @@ impl Objects {
             verdict: object.verdict(),
             reason: object.reason(history),
         });
-        Objects {
+        CheckedObjects {
             model: if examination.is_external() {
                 "custom model"
             } else {
                 examination.model.name()
             },
             chosen: match examination.chosen {
-                Chosen::Asked => "asked",
-                Chosen::Declared => "declared",
-                Chosen::Guessed => "guessed",
+                ModelSource::Asked => "asked",
+                ModelSource::Declared => "declared",
+                ModelSource::Guessed => "guessed",
             },
             n_objects: examination.objects.len(),
             algorithms: examination.algorithms.clone(),
             objects: rows.collect(),
             not_listed: examination.objects.len().saturating_sub(LISTED_MAX),
             model_program: None,
-            evidence: Evidence::of(history, extent),
+            evidence: ReportEvidence::from_history(history, extent),
         }
     }
 
     /// Returns the `squall check` command for a history, with the same `--model-program`, if any.
     /// `path_arg` must already be quoted for the shell.
-    pub(super) fn check_command(&self, named: &str) -> String {
-        let option = |command| format!(" --model-program {}", pasted(Path::new(command)));
+    pub(super) fn check_command(&self, path_arg: &str) -> String {
+        let option = |command| format!(" --model-program {}", shell_quote_path(Path::new(command)));
         let option = self.model_program.as_ref().map(option).unwrap_or_default();
-        format!("squall check {named}{option}")
+        format!("squall check {path_arg}{option}")
     }
 
     /// Returns a line such as `checked as cas-register: 78 objects (algorithm: zones), 1
     /// (algorithm: frontier)`, or `None` if nothing was checked.
-    pub(super) fn line(&self) -> Option<String> {
+    pub(super) fn summary_line(&self) -> Option<String> {
         let mut shares: Vec<(&str, usize)> =
             self.algorithms.iter().map(|(name, number)| (*name, *number)).collect();
         shares.light_sort_by_key(|(name, number)| (std::cmp::Reverse(*number), *name));
@@ -110,9 +114,9 @@ impl Objects {
         if self.n_objects == 0 {
             return Some(format!("checked with {}", first.0));
         }
-        let rest = rest
-            .iter()
-            .map(|(name, number)| format!(", {} (algorithm: {name})", count(*number as u64)));
+        let rest = rest.iter().map(|(name, number)| {
+            format!(", {} (algorithm: {name})", format_count(*number as u64))
+        });
         let first = format!("{} (algorithm: {})", plural(first.1 as u64, "object"), first.0);
         Some(format!("checked as {}: {first}{}", self.model, rest.collect::<String>()))
     }

@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
+use squall_checker::check::evidence::HistoryWorkloads;
+use squall_checker::check::is_conclusive;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{KeyId, Operation, Outcome};
 use squall_checker::history::parts::SEATS;
-use squall_checker::judge::account::Workloads;
-use squall_checker::judge::is_conclusive;
-use squall_checker::judge::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
-use super::words::{count, percent, tenths};
-use crate::client::ANSWERS;
-use crate::plan::{FINAL, POSTED};
+use super::formatting::{format_count, ms_as_seconds, percent};
+use crate::client::EXPECTED_ERRORS;
+use crate::plan::{FINAL_PHASE, PINNED_CLIENTS_FIELD};
 
 /// A wait counts as an outage, even if the attempt is eventually answered, when no client gets a
 /// response for this much longer than the median latency.
@@ -30,14 +30,14 @@ const NS_PER_MS: u64 = 1_000_000;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Outages {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reads: Option<Availability>,
+    pub(crate) reads: Option<OutageStats>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) writes: Option<Availability>,
+    pub(crate) writes: Option<OutageStats>,
 }
 
 /// Outage statistics for either reads or writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Availability {
+pub(crate) struct OutageStats {
     /// The longest outage, rounded up; 0 if there was none.
     pub(crate) longest_ms: u64,
     /// Start of the longest outage, on the history's time axis.
@@ -53,7 +53,7 @@ pub(crate) struct Availability {
 
 /// An operation of the load, reduced to what outage detection needs.
 #[derive(Debug, Clone, Copy)]
-struct Attempt {
+struct LoadAttempt {
     invoked_ns: u64,
     /// Completion time, or the invocation time if the operation never completed.
     ended_ns: u64,
@@ -63,33 +63,43 @@ struct Attempt {
 }
 
 impl Outages {
-    pub(crate) fn of(history: &History, timeline: &Timeline) -> Outages {
-        let final_ns = timeline.phase_began_ns(FINAL).unwrap_or(u64::MAX);
+    pub(crate) fn from_history(history: &History, timeline: &Timeline) -> Outages {
+        let final_ns = timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX);
         let field = |name: &str| history.header.as_ref()?.extra.get(name);
-        let n_seats = field(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
+        let n_slots = field(SEATS).and_then(Value::as_u64).unwrap_or(1).max(1);
         // A writer pinned to a follower is always refused, which is not an outage.
-        let posted = field(POSTED).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        let (workloads, locks) = (Workloads::of(history), HeldLocks::of(history));
+        let pinned =
+            field(PINNED_CLIENTS_FIELD).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let (workloads, locks) =
+            (HistoryWorkloads::from_history(history), HeldLocks::from_history(history));
         let (mut reads, mut writes) = (Vec::new(), Vec::new());
         for operation in history.operations.iter().filter(|it| it.invoked_ns < final_ns) {
             let is_answered = is_conclusive(operation)
                 || operation.outcome == Outcome::Fail
-                    && (history.error_kind(operation).is_some_and(|kind| ANSWERS.contains(&kind))
-                        || locks.explain_failure(history, operation));
-            let kind =
-                if workloads.access(operation).is_write() { &mut writes } else { &mut reads };
-            kind.push(Attempt {
+                    && (history
+                        .error_kind(operation)
+                        .is_some_and(|kind| EXPECTED_ERRORS.contains(&kind))
+                        || locks.is_contended_acquire(history, operation));
+            let kind = if workloads.object_access(operation).is_write() {
+                &mut writes
+            } else {
+                &mut reads
+            };
+            kind.push(LoadAttempt {
                 invoked_ns: operation.invoked_ns,
                 ended_ns: operation.returned_ns().unwrap_or(operation.invoked_ns),
                 is_answered,
-                can_begin_outage: !posted.contains(&(operation.process % n_seats).into()),
+                can_begin_outage: !pinned.contains(&(operation.process % n_slots).into()),
             });
         }
-        Outages { reads: Availability::of(reads), writes: Availability::of(writes) }
+        Outages {
+            reads: OutageStats::from_attempts(reads),
+            writes: OutageStats::from_attempts(writes),
+        }
     }
 
     /// Returns the statistics for `reads` and `writes` by name, omitting a kind with no attempts.
-    pub(super) fn kinds(self) -> impl Iterator<Item = (&'static str, Availability)> {
+    pub(super) fn by_kind(self) -> impl Iterator<Item = (&'static str, OutageStats)> {
         let all = [("reads", self.reads), ("writes", self.writes)];
         // A history without real timestamps has no duration to measure.
         all.into_iter()
@@ -98,37 +108,37 @@ impl Outages {
 
     /// Returns report lines such as `longest outage: reads 30 ms from 5.1 s, writes none`, or no
     /// lines if there were no attempts.
-    pub(super) fn lines(self) -> Vec<String> {
-        let list = |describe: fn(Availability) -> String| {
-            let kinds = self.kinds().map(|(name, kind)| format!("{name} {}", describe(kind)));
+    pub(super) fn report_lines(self) -> Vec<String> {
+        let list = |describe: fn(OutageStats) -> String| {
+            let kinds = self.by_kind().map(|(name, kind)| format!("{name} {}", describe(kind)));
             kinds.collect::<Vec<_>>().join(", ")
         };
-        if self.kinds().next().is_none() {
+        if self.by_kind().next().is_none() {
             return Vec::new();
         }
         vec![
-            format!("longest outage: {}", list(Availability::describe_longest)),
-            format!("time available: {}", list(Availability::describe_share)),
+            format!("longest outage: {}", list(OutageStats::describe_longest)),
+            format!("time available: {}", list(OutageStats::available_percent)),
         ]
     }
 }
 
-impl Availability {
-    fn of(mut attempts: Vec<Attempt>) -> Option<Availability> {
+impl OutageStats {
+    fn from_attempts(mut attempts: Vec<LoadAttempt>) -> Option<OutageStats> {
         attempts.light_sort_by_key(|attempt| attempt.invoked_ns);
         let first_ns = attempts.first()?.invoked_ns;
         let end_ns = attempts.iter().map(|attempt| attempt.ended_ns).max()?;
         let answered = || attempts.iter().filter(|attempt| attempt.is_answered);
-        let mut answers: Vec<&Attempt> = answered().collect();
+        let mut answers: Vec<&LoadAttempt> = answered().collect();
         answers.light_sort_by_key(|answer| answer.ended_ns);
         let mut latencies_ns: Vec<u64> =
             answered().map(|attempt| attempt.ended_ns.saturating_sub(attempt.invoked_ns)).collect();
         latencies_ns.light_sort();
         let median_ns = latencies_ns.get(latencies_ns.len().saturating_sub(1) / 2).copied();
         let slow_ns = median_ns.unwrap_or(0).saturating_add(SLOW_ANSWER_MS * NS_PER_MS);
-        let mut result = Availability::default();
+        let mut result = OutageStats::default();
         let (mut longest_ns, mut total_ns, mut counted_until_ns) = (0, 0, 0);
-        for Attempt { invoked_ns, ended_ns, can_begin_outage, .. } in attempts.iter().copied() {
+        for LoadAttempt { invoked_ns, ended_ns, can_begin_outage, .. } in attempts.iter().copied() {
             if !can_begin_outage || invoked_ns < counted_until_ns {
                 continue;
             }
@@ -157,7 +167,7 @@ impl Availability {
     }
 
     /// Returns the fraction of time without an outage, or `None` if no time was observed.
-    pub(crate) fn share(self) -> Option<f64> {
+    pub(crate) fn available_fraction(self) -> Option<f64> {
         (self.observed_ms > 0).then(|| self.available_ms as f64 / self.observed_ms as f64)
     }
 
@@ -165,11 +175,15 @@ impl Availability {
     pub(super) fn describe_longest(self) -> String {
         let Some(began_ns) = self.longest_began_ns else { return "none".into() };
         let end = if self.longest_never_ended { " to the end" } else { "" };
-        format!("{} ms from {} s{end}", count(self.longest_ms), tenths(began_ns / NS_PER_MS))
+        format!(
+            "{} ms from {} s{end}",
+            format_count(self.longest_ms),
+            ms_as_seconds(began_ns / NS_PER_MS)
+        )
     }
 
     /// Formats the time without an outage as a percentage, such as `41.0 %`.
-    pub(super) fn describe_share(self) -> String {
+    pub(super) fn available_percent(self) -> String {
         percent(self.available_ms, self.observed_ms)
     }
 }
@@ -181,7 +195,7 @@ struct HeldLocks(BTreeMap<Option<KeyId>, Vec<(u64, u64)>>);
 impl HeldLocks {
     /// A lock counts as held from the invocation of an acquire to the completion of the holder's
     /// release.
-    fn of(history: &History) -> HeldLocks {
+    fn from_history(history: &History) -> HeldLocks {
         let mut held: BTreeMap<Option<KeyId>, Vec<(u64, u64)>> = BTreeMap::new();
         let mut holders: BTreeMap<(Option<KeyId>, u64), usize> = BTreeMap::new();
         for operation in &history.operations {
@@ -205,7 +219,7 @@ impl HeldLocks {
     }
 
     /// Returns whether `operation` is an acquire that reached the store while the lock was held.
-    fn explain_failure(&self, history: &History, operation: &Operation) -> bool {
+    fn is_contended_acquire(&self, history: &History, operation: &Operation) -> bool {
         if history.function(operation) != "acquire"
             || history.error_kind(operation) == Some("unreachable")
         {

@@ -6,26 +6,26 @@
 use std::sync::LazyLock;
 
 use maud::{Markup, Render, html};
-use squall_checker::history::mark::Header;
+use squall_checker::history::mark::HistoryHeader;
 
-use super::markup::{style, written};
-use super::svg::Drawing;
-use super::tokens::{AXIS, PAGE, PICTURE, css};
-use super::witness::words::long;
-use crate::results::Picture;
+use super::markup::{serialize_markup, style_element};
+use super::palette::{AXIS_CSS, DIAGRAM_CSS, PAGE_CSS, expand_css};
+use super::svg::SvgDrawing;
+use super::witness::short_text::truncate_long;
+use crate::results::DiagramFiles;
 
 /// The style sheet of every page.
 pub(crate) static STYLE: LazyLock<String> =
-    LazyLock::new(|| css(&format!("{PICTURE}{PAGE}{AXIS}")));
+    LazyLock::new(|| expand_css(&format!("{DIAGRAM_CSS}{PAGE_CSS}{AXIS_CSS}")));
 
 /// Base64 SHA-256 of [`STYLE`]. A test checks it and prints the correct value on a mismatch.
 pub(crate) const STYLE_HASH: &str = "HD86uN714VHJbxmo/27L6QdY8uDbuO9il59ApPzGf84=";
 
 /// The active features that a page's Content Security Policy allows.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum PageKind {
     /// No scripts and no forms.
-    Still,
+    Static,
     /// Runs the script with this hash.
     Scripted(&'static str),
     /// Submits forms to the server, and optionally reloads after this many seconds.
@@ -33,11 +33,11 @@ pub(crate) enum Kind {
 }
 
 /// Wraps `body` in a complete HTML document.
-pub(crate) fn frame(title: &str, kind: Kind, body: &Markup) -> String {
-    let (script, form, again_s) = match kind {
-        Kind::Still => (String::new(), "'none'", None),
-        Kind::Scripted(hash) => (format!(" script-src 'sha256-{hash}';"), "'none'", None),
-        Kind::Served(again_s) => (String::new(), "'self'", again_s),
+pub(crate) fn render_document(title: &str, kind: PageKind, body: &Markup) -> String {
+    let (script, form, refresh_s) = match kind {
+        PageKind::Static => (String::new(), "'none'", None),
+        PageKind::Scripted(hash) => (format!(" script-src 'sha256-{hash}';"), "'none'", None),
+        PageKind::Served(refresh_s) => (String::new(), "'self'", refresh_s),
     };
     let policy = format!(
         "default-src 'none'; style-src 'sha256-{STYLE_HASH}';{script} base-uri 'none'; form-action {form}"
@@ -47,78 +47,81 @@ pub(crate) fn frame(title: &str, kind: Kind, body: &Markup) -> String {
             head {
                 meta charset="utf-8";
                 meta http-equiv="Content-Security-Policy" content=(policy);
-                @if let Some(seconds) = again_s { meta http-equiv="refresh" content=(seconds); }
+                @if let Some(seconds) = refresh_s { meta http-equiv="refresh" content=(seconds); }
                 meta name="referrer" content="no-referrer";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                (style(&STYLE))
+                (style_element(&STYLE))
             }
             body { (body) }
         }
     };
-    format!("<!doctype html>\n{}", written(&page))
+    format!("<!doctype html>\n{}", serialize_markup(&page))
 }
 
 /// A diagram of a violation with its explanation, used as a page of its own or a report section.
 #[derive(Debug, Clone)]
-pub(crate) struct Exhibit {
+pub(crate) struct ViolationFigure {
     /// Title of the stand-alone page.
     pub(crate) title: String,
     /// A short description of the violation.
     pub(crate) heading: String,
     /// Sentences that explain the violation.
-    pub(crate) why: Vec<String>,
-    pub(crate) drawing: Drawing,
+    pub(crate) explanation: Vec<String>,
+    pub(crate) drawing: SvgDrawing,
     /// Explanation of the diagram's symbols.
-    pub(crate) signs: Markup,
+    pub(crate) legend: Markup,
     /// The diagram's data as tables.
     pub(crate) evidence: Markup,
 }
 
-impl Exhibit {
+impl ViolationFigure {
     /// Renders the diagram, legend and tables, without the heading and explanation.
-    pub(crate) fn body(&self) -> Markup {
+    pub(crate) fn render_body(&self) -> Markup {
         html! {
-            div.panel { (self.drawing.markup()) }
-            (self.signs)
+            div.panel { (self.drawing.to_inline_svg()) }
+            (self.legend)
             (self.evidence)
         }
     }
 
     /// Renders stand-alone SVG and HTML files. `breadcrumb` identifies the run.
-    pub(crate) fn picture(&self, run: &Markup) -> Picture {
+    pub(crate) fn to_files(&self, breadcrumb: &Markup) -> DiagramFiles {
         let main = html! {
             main {
-                (run)
+                (breadcrumb)
                 h1 { span { "✕ INVALID" } b { (self.heading) } }
-                @for sentence in &self.why { p.why { (sentence) } }
-                (self.body())
+                @for sentence in &self.explanation { p.why { (sentence) } }
+                (self.render_body())
             }
         };
-        Picture { svg: self.drawing.file(), html: frame(&self.title, Kind::Still, &main) }
+        DiagramFiles {
+            svg: self.drawing.to_svg_file(),
+            html: render_document(&self.title, PageKind::Static, &main),
+        }
     }
 }
 
 /// Renders the line that identifies a run (name, system, workload, seed), followed by `extra`.
-pub(crate) fn crumb(header: &Header, more: &[String]) -> Markup {
+pub(crate) fn breadcrumb(header: &HistoryHeader, extra: &[String]) -> Markup {
     let facts = [
-        long(&header.run),
-        long(&header.system),
-        long(&header.workload),
+        truncate_long(&header.run),
+        truncate_long(&header.system),
+        truncate_long(&header.workload),
         format!("seed {}", header.seed),
     ];
-    let facts = facts.iter().chain(more).filter(|fact| !fact.is_empty());
+    let facts = facts.iter().chain(extra).filter(|fact| !fact.is_empty());
     html! { p.crumb { b { "squall" } @for fact in facts { span { (fact) } } } }
 }
 
 /// Renders a legend from `(is_present, text)` pairs, listing only the symbols that are present.
-pub(crate) fn legend(signs: &[(bool, &str)]) -> Markup {
-    let shown = signs.iter().filter(|(is_there, _)| *is_there);
-    html! { ul.legend { @for (_, text) in shown { li { (text) } } } }
+pub(crate) fn render_legend(entries: &[(bool, &str)]) -> Markup {
+    let present = entries.iter().filter(|(is_present, _)| *is_present);
+    html! { ul.legend { @for (_, text) in present { li { (text) } } } }
 }
 
 /// Renders an HTML table. A row whose flag is `true` is highlighted as part of a violation.
-pub(crate) fn table<const N: usize>(
+pub(crate) fn html_table<const N: usize>(
     titles: [impl Render; N],
     rows: impl Iterator<Item = ([Markup; N], bool)>,
 ) -> Markup {
@@ -137,12 +140,12 @@ pub(crate) fn table<const N: usize>(
 }
 
 /// Converts strings into escaped table cells.
-pub(crate) fn cells<const N: usize>(texts: [String; N]) -> [Markup; N] {
+pub(crate) fn text_cells<const N: usize>(texts: [String; N]) -> [Markup; N] {
     texts.map(|text| html! { (text) })
 }
 
 /// Capitalises `text` and appends a full stop. A leading name such as `n2` keeps its case.
-pub(crate) fn sentence(text: &str) -> String {
+pub(crate) fn to_sentence(text: &str) -> String {
     let is_name = text.split([' ', ',', ':']).next().is_some_and(|word| word.contains(is_digit));
     let mut characters = text.chars();
     let first = characters.next().filter(|_| !is_name);

@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::words::{count, plural};
+use super::formatting::{format_count, plural};
 
 /// Interval between progress lines when stderr is not a terminal: short enough that a CI log looks
 /// alive, long enough that a 15 s run prints fewer than five lines.
-const PLAIN_INTERVAL: Duration = Duration::from_secs(10);
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Progress indicator of a run. Output is rate-limited, so [`RunProgress::tick`] can be called
 /// often.
 #[derive(Debug)]
-pub struct Progress {
+pub struct RunProgress {
     total: Duration,
-    shown: Shown,
+    output: ProgressOutput,
 }
 
 #[derive(Debug)]
-enum Shown {
+enum ProgressOutput {
     Bar(ProgressBar),
     Lines { next_at: Duration },
-    Nothing,
+    Hidden,
 }
 
 /// A snapshot of a run's progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tick<'a> {
+pub struct ProgressTick<'a> {
     /// Time since the start of the run.
     pub elapsed: Duration,
     /// Number of completed operations.
@@ -40,51 +40,52 @@ pub struct Tick<'a> {
     pub phase: &'a str,
 }
 
-impl Progress {
+impl RunProgress {
     /// Starts showing progress for a run that is expected to take `total`.
-    pub fn start(total: Duration) -> Progress {
-        let shown = if std::io::stderr().is_terminal() {
-            Shown::Bar(bar(total))
+    pub fn start(total: Duration) -> RunProgress {
+        let output = if std::io::stderr().is_terminal() {
+            ProgressOutput::Bar(new_bar(total))
         } else {
-            Shown::Lines { next_at: PLAIN_INTERVAL }
+            ProgressOutput::Lines { next_at: LINE_INTERVAL }
         };
-        Progress { total, shown }
+        RunProgress { total, output }
     }
 
     /// Creates an indicator that prints nothing, for runs whose supervisor reports progress itself.
-    pub fn hidden() -> Progress {
-        Progress { total: Duration::ZERO, shown: Shown::Nothing }
+    pub fn hidden() -> RunProgress {
+        RunProgress { total: Duration::ZERO, output: ProgressOutput::Hidden }
     }
 
     /// Updates the bar, or prints a progress line if one is due.
-    pub fn tick(&mut self, tick: Tick<'_>) {
-        match &mut self.shown {
-            Shown::Bar(bar) => {
-                bar.set_position(millis(tick.elapsed));
+    pub fn tick(&mut self, tick: ProgressTick<'_>) {
+        match &mut self.output {
+            ProgressOutput::Bar(bar) => {
+                bar.set_position(saturating_millis(tick.elapsed));
                 bar.set_message(tick.to_string());
             }
-            Shown::Lines { next_at } => {
+            ProgressOutput::Lines { next_at } => {
                 if tick.elapsed >= *next_at {
                     *next_at = next_line_at(tick.elapsed);
                     // A closed stderr must not abort the run.
-                    let _ = writeln!(std::io::stderr().lock(), "{}", plain_line(self.total, tick));
+                    let _ =
+                        writeln!(std::io::stderr().lock(), "{}", progress_line(self.total, tick));
                 }
             }
-            Shown::Nothing => {}
+            ProgressOutput::Hidden => {}
         }
     }
 }
 
 /// Clears the bar before any later output, even if the owning task was cancelled.
-impl Drop for Progress {
+impl Drop for RunProgress {
     fn drop(&mut self) {
-        if let Shown::Bar(bar) = &self.shown {
+        if let ProgressOutput::Bar(bar) = &self.output {
             bar.finish_and_clear();
         }
     }
 }
 
-impl std::fmt::Display for Tick<'_> {
+impl std::fmt::Display for ProgressTick<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}: {}", self.phase, plural(self.operations, "operation"))?;
         if self.faults > 0 {
@@ -95,40 +96,44 @@ impl std::fmt::Display for Tick<'_> {
     }
 }
 
-fn plain_line(total: Duration, tick: Tick<'_>) -> String {
+fn progress_line(total: Duration, tick: ProgressTick<'_>) -> String {
     let (elapsed_s, total_s) = (tick.elapsed.as_secs(), total.as_secs_f64().round() as u64);
     if elapsed_s > total_s {
         // Healing and final reads may take longer than planned.
         return format!("{elapsed_s:>3} s       {tick}");
     }
-    format!("{elapsed_s:>3} of {} s  {tick}", count(total_s))
+    format!("{elapsed_s:>3} of {} s  {tick}", format_count(total_s))
 }
 
 /// Returns the next multiple of the interval, so that irregular ticks do not make the lines drift.
 fn next_line_at(elapsed: Duration) -> Duration {
-    let passed = elapsed.as_secs() / PLAIN_INTERVAL.as_secs();
-    PLAIN_INTERVAL * u32::try_from(passed + 1).unwrap_or(u32::MAX)
+    let passed = elapsed.as_secs() / LINE_INTERVAL.as_secs();
+    LINE_INTERVAL * u32::try_from(passed + 1).unwrap_or(u32::MAX)
 }
 
-fn bar(total: Duration) -> ProgressBar {
+fn new_bar(total: Duration) -> ProgressBar {
     let style = ProgressStyle::with_template("{elapsed:>4} [{bar:30}] {msg}")
         .expect("the template is a constant that a test draws");
     ProgressBar::with_draw_target(
-        Some(millis(total).max(1)),
+        Some(saturating_millis(total).max(1)),
         ProgressDrawTarget::stderr_with_hz(10),
     )
     .with_style(style.progress_chars("=> "))
 }
 
-fn millis(duration: Duration) -> u64 {
+fn saturating_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ProgressTick as Tick, RunProgress as Progress};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TICK: Tick<'_> = Tick {
+    const TICK: ProgressTick<'_> = ProgressTick {
         elapsed: Duration::from_millis(7_300),
         operations: 12_345,
         faults: 1,
@@ -136,28 +141,29 @@ mod tests {
     };
 
     #[test]
-    fn a_plain_line_says_how_far_and_what_is_in_force() {
+    fn a_progress_line_shows_elapsed_time_and_active_faults() {
         assert_eq!(
-            plain_line(Duration::from_secs(15), TICK),
+            progress_line(Duration::from_secs(15), TICK),
             "  7 of 15 s  storm: 12 345 operations, 1 fault active"
         );
-        let calm = Tick { faults: 0, operations: 1, ..TICK };
-        assert_eq!(plain_line(Duration::from_secs(15), calm), "  7 of 15 s  storm: 1 operation");
+        let calm = ProgressTick { faults: 0, operations: 1, ..TICK };
+        assert_eq!(progress_line(Duration::from_secs(15), calm), "  7 of 15 s  storm: 1 operation");
     }
 
     #[test]
-    fn plain_lines_keep_their_beat() {
+    fn progress_lines_do_not_drift() {
         assert_eq!(next_line_at(Duration::from_millis(10_010)), Duration::from_secs(20));
         assert_eq!(next_line_at(Duration::from_millis(23_000)), Duration::from_secs(30));
     }
 
     #[test]
     fn the_bar_can_be_drawn() {
-        let bar = bar(Duration::from_secs(15));
+        let bar = new_bar(Duration::from_secs(15));
         bar.set_draw_target(ProgressDrawTarget::hidden());
-        let mut progress = Progress { total: Duration::from_secs(15), shown: Shown::Bar(bar) };
+        let mut progress =
+            RunProgress { total: Duration::from_secs(15), output: ProgressOutput::Bar(bar) };
         progress.tick(TICK);
         drop(progress);
-        Progress::hidden().tick(TICK);
+        RunProgress::hidden().tick(TICK);
     }
 }

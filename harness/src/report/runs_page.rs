@@ -5,82 +5,82 @@ use chrono::{DateTime, Utc};
 use maud::{Markup, html};
 use squall_checker::history::History;
 
-use super::axis::{Axis, Sources};
-use super::evidence::refusals;
-use super::numbers::Numbers;
-use super::page::{Kind, crumb, frame, table};
-use super::run_page::pill;
-use super::summary::Card;
+use super::axis::{AxisSources, TimeAxis};
+use super::evidence::fault_refusals;
+use super::formatting::{format_count, plural, truncate_chars};
+use super::page::{PageKind, breadcrumb, html_table, render_document};
+use super::run_page::verdict_badge;
+use super::stats::RunStats;
+use super::summary::RunCard;
 use super::text;
-use super::words::{count, plural, shortened};
-use squall_checker::judge::timeline::Timeline;
+use squall_checker::check::timeline::Timeline;
 
 /// The data for one page of the run list.
 #[derive(Debug)]
-pub(crate) struct Listing<'a> {
+pub(crate) struct RunListing<'a> {
     /// The results directory.
-    pub(crate) folder: &'a str,
-    pub(crate) rows: Vec<Row<'a>>,
+    pub(crate) dir: &'a str,
+    pub(crate) rows: Vec<RunListRow<'a>>,
     /// URL of the page of failures across fuzzing campaigns, if there are any campaigns.
-    pub(crate) nights: Option<String>,
+    pub(crate) trends_url: Option<String>,
     /// Number of matching rows, and the total number of rows.
-    pub(crate) found: (usize, usize),
+    pub(crate) counts: (usize, usize),
     /// The text in the search box.
     pub(crate) search: &'a str,
     /// Name and URL of each filter, and whether it is active.
     pub(crate) views: Vec<(String, String, bool)>,
     /// Title of each column, and the URL that sorts by it.
-    pub(crate) sorts: [(&'static str, String); 8],
+    pub(crate) sort_links: [(&'static str, String); 8],
     /// URL of the next page, if there is one.
-    pub(crate) next: Option<String>,
+    pub(crate) next_url: Option<String>,
 }
 
 /// A row of the run list: a single run, or a job that made many runs.
 #[derive(Debug)]
-pub(crate) struct Row<'a> {
-    pub(crate) card: &'a Card,
-    pub(crate) at: DateTime<Utc>,
+pub(crate) struct RunListRow<'a> {
+    pub(crate) card: &'a RunCard,
+    pub(crate) started_at: DateTime<Utc>,
     /// Display name of the job's kind; `None` for a single run.
     pub(crate) job: Option<&'static str>,
-    pub(crate) goes_on: bool,
+    pub(crate) is_running: bool,
     /// URL of the list of runs with the same failure.
-    pub(crate) alike: Option<String>,
+    pub(crate) same_failure_url: Option<String>,
 }
 
-impl Listing<'_> {
+impl RunListing<'_> {
     /// Renders the page, which reloads itself while a listed run is in progress.
-    pub(crate) fn html(&self) -> String {
-        let (found, all) = self.found;
-        let going = self.rows.iter().any(|row| row.goes_on);
+    pub(crate) fn to_html(&self) -> String {
+        let (found, all) = self.counts;
+        let any_running = self.rows.iter().any(|row| row.is_running);
         let main = html! {
             main {
-                p.crumb { b { "squall" } span { "runs in " (self.folder) } }
-                h1 { b { (count(found as u64)) " of " (plural(all as u64, "result")) } }
+                p.crumb { b { "squall" } span { "runs in " (self.dir) } }
+                h1 { b { (format_count(found as u64)) " of " (plural(all as u64, "result")) } }
                 form.tools action="/" {
                     label for="q" { "Filter:" }
                     input type="search" id="q" name="q" value=(self.search);
                     button { "Search" }
-                    @for (name, address, is_this) in &self.views {
-                        a.this[*is_this] href=(address) { (name) }
+                    @for (name, url, is_active) in &self.views {
+                        a.this[*is_active] href=(url) { (name) }
                     }
                 }
-                @if let Some(nights) = &self.nights {
+                @if let Some(trends_url) = &self.trends_url {
                     p.note {
-                        a href=(nights) { "Failures across all fuzzing campaigns" }
+                        a href=(trends_url) { "Failures across all fuzzing campaigns" }
                         ": new, recurring and fixed"
                     }
                 }
-                div.runs { (self.table()) }
-                @if let Some(next) = &self.next { p.note { a href=(next) { "Older runs" } } }
+                div.runs { (self.render_table()) }
+                @if let Some(next) = &self.next_url { p.note { a href=(next) { "Older runs" } } }
             }
         };
-        frame("Squall: results", Kind::Served(going.then_some(5)), &main)
+        render_document("Squall: results", PageKind::Served(any_running.then_some(5)), &main)
     }
 
-    fn table(&self) -> Markup {
-        let rows = self.rows.iter().map(|Row { card, at, job, goes_on, alike }| {
+    fn render_table(&self) -> Markup {
+        let rows = self.rows.iter().map(|RunListRow { card, started_at: at, job, is_running: goes_on, same_failure_url: alike }| {
             let verdict = match card.verdict {
-                Some(verdict) => pill(verdict),
+                Some(verdict) => verdict_badge(verdict),
                 None if *goes_on => html! { span.pill { "… running" } },
                 None if *job == Some("comparison") => html! { span.pill { "done" } },
                 None => html! { span.pill { "not checked" } },
@@ -93,49 +93,49 @@ impl Listing<'_> {
                 },
                 verdict,
                 html! {
-                    (shortened(&card.sentence, 120))
+                    (truncate_chars(&card.sentence, 120))
                     @if let Some(alike) = alike { " " a href=(alike) { "all runs with this failure" } }
                 },
                 html! { (card.system) },
                 html! { (job.unwrap_or(&card.workload)) },
-                html! { (shortened(&faults.join(" "), 60)) },
-                html! { @if job.is_none() { (count(card.operations)) } },
+                html! { (truncate_chars(&faults.join(" "), 60)) },
+                html! { @if job.is_none() { (format_count(card.operations)) } },
                 html! { @if job.is_none() || card.seed > 0 { (card.seed) } },
             ];
             (cells, false)
         });
-        let titles = self.sorts.each_ref().map(|(name, address)| {
-            html! { a href=(address) { (name) } }
+        let titles = self.sort_links.each_ref().map(|(name, url)| {
+            html! { a href=(url) { (name) } }
         });
-        table(titles, rows)
+        html_table(titles, rows)
     }
 }
 
 /// Renders a self-reloading page with the history recorded so far by a run in progress.
-pub(crate) fn live(name: &str, history: &History) -> String {
-    let timeline = Timeline::of(history);
-    let numbers = Numbers::of(history, false);
-    let sources = Sources {
+pub(crate) fn render_live_page(name: &str, history: &History) -> String {
+    let timeline = Timeline::from_history(history);
+    let stats = RunStats::from_history(history, false);
+    let sources = AxisSources {
         history,
         timeline: &timeline,
         traces: None,
-        folder: None,
-        broken: &[],
-        named: name,
+        run_dir: None,
+        violations: &[],
+        run_name: name,
     };
     let phase = timeline.phases.last().map_or("start", |(_, phase)| phase.as_str());
     let main = html! {
         main {
-            @if let Some(header) = &history.header { (crumb(header, &[])) }
+            @if let Some(header) = &history.header { (breadcrumb(header, &[])) }
             h1 {
                 span.unknown { "… RUNNING" }
-                b { "Phase: " (phase) ". " (text::operations(&numbers)) "." }
+                b { "Phase: " (phase) ". " (text::describe_outcomes(&stats)) "." }
             }
-            p.lead { (text::faults(&numbers.faults, &refusals(&Timeline::of(history)))) }
-            @if let Some(axis) = Axis::of(&sources) { div.panel { (axis.still()) } }
+            p.lead { (text::describe_faults(&stats.faults, &fault_refusals(&Timeline::from_history(history)))) }
+            @if let Some(axis) = TimeAxis::from_sources(&sources) { div.panel { (axis.static_picture()) } }
             p.note { "This page refreshes while the run is in progress. The verdict appears when the \
                  run ends." }
         }
     };
-    frame(&format!("running: {name}"), Kind::Served(Some(2)), &main)
+    render_document(&format!("running: {name}"), PageKind::Served(Some(2)), &main)
 }

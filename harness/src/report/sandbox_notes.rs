@@ -3,7 +3,7 @@
 use squall_checker::history::History;
 use squall_checker::verdict::Verdict;
 
-use super::evidence::Evidence;
+use super::evidence::ReportEvidence;
 use super::hints::has_cluster_file;
 use super::losses;
 
@@ -11,11 +11,15 @@ const UNICAST_ONLY: &str = "nodes can reach each other only by IPv4 unicast; if 
      multicast, broadcast or IPv6, pass it `$PEERS` instead";
 
 /// Returns the sandbox notes that are relevant to `verdict`.
-pub(super) fn of(history: &History, evidence: &Evidence, verdict: Verdict) -> Vec<String> {
+pub(super) fn notes_for_verdict(
+    history: &History,
+    evidence: &ReportEvidence,
+    verdict: Verdict,
+) -> Vec<String> {
     let header = history.header.as_ref();
     let has_peers = has_cluster_file(header) && header.is_some_and(|it| it.nodes.len() > 1);
     match verdict {
-        Verdict::Invalid => losses::of_scratch(&evidence.losses),
+        Verdict::Invalid => losses::describe_scratch_losses(&evidence.losses),
         // The cluster did not start.
         Verdict::HarnessError if has_peers && history.operations.is_empty() => {
             vec![UNICAST_ONLY.into()]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstyle::{AnsiColor, Style};
 
-use super::words::{shown, wrapped};
+use super::formatting::{escape_text, wrap_text};
 use crate::exit::UsageError;
 
 /// The style of `error:`. It matches clap's, so that all errors look alike.
@@ -23,18 +23,19 @@ pub fn print(text: &str) {
 
 /// Prints a value that came from a node, followed by a newline. Control characters are escaped on a
 /// terminal; a pipe gets the value unchanged.
-pub fn print_foreign(text: &str) {
+pub fn print_untrusted(text: &str) {
     let mut out = std::io::stdout().lock();
-    let line = if out.is_terminal() { format!("{}\n", shown(text)) } else { format!("{text}\n") };
+    let line =
+        if out.is_terminal() { format!("{}\n", escape_text(text)) } else { format!("{text}\n") };
     let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
 }
 
 /// Writes an informational message to stderr: wrapped on a terminal, and otherwise on one line so
 /// that it can be searched for.
-pub fn note(text: &str) {
-    let text = shown(text);
+pub fn print_note(text: &str) {
+    let text = escape_text(text);
     let lines = match std::io::stderr().is_terminal() {
-        true => wrapped(&text, "", "  "),
+        true => wrap_text(&text, "", "  "),
         false => format!("{text}\n"),
     };
     let _ = anstream::stderr().lock().write_all(lines.as_bytes());
@@ -44,7 +45,7 @@ pub fn note(text: &str) {
 static IS_BRIEF: AtomicBool = AtomicBool::new(false);
 
 /// Limits the output of this process to the verdict and what the reader must act on.
-pub(crate) fn be_brief() {
+pub(crate) fn enable_brief_output() {
     IS_BRIEF.store(true, Ordering::Relaxed);
 }
 
@@ -54,20 +55,24 @@ pub(crate) fn is_brief() -> bool {
 }
 
 /// Writes an error to stderr with its causes on one line, and the hint of a [`UsageError`] below.
-pub fn error(error: &anyhow::Error) {
+pub fn print_error(error: &anyhow::Error) {
     let _ = anstream::stderr().lock().write_all(error_text(error).as_bytes());
 }
 
 fn error_text(error: &anyhow::Error) -> String {
-    let mut text = format!("{ERROR}error:{ERROR:#} {}\n", shown(&format!("{error:#}")));
+    let mut text = format!("{ERROR}error:{ERROR:#} {}\n", escape_text(&format!("{error:#}")));
     if let Some(usage) = error.downcast_ref::<UsageError>()
         && !usage.hint().is_empty()
     {
-        let hint = wrapped(&shown(usage.hint()), "hint: ", "  ");
+        let hint = wrap_text(&escape_text(usage.hint()), "hint: ", "  ");
         text.push_str(&hint.replacen("hint:", &format!("{HINT}hint:{HINT:#}"), 1));
     }
     text
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{print_error as error, print_note as note, print_untrusted as print_foreign};
 
 #[cfg(test)]
 mod tests {

@@ -2,39 +2,39 @@
 
 use maud::{Markup, html};
 
-use super::markup::{style, written};
-use super::tokens::{PICTURE, css};
+use super::markup::{serialize_markup, style_element};
+use super::palette::{DIAGRAM_CSS, expand_css};
 
 /// Width of one character of the 12.5 px monospaced font, so that layout needs no font file.
 pub(crate) const CHAR_PX: f64 = 7.55;
 /// Width of one character of the 11.5 px monospaced font.
-pub(crate) const SMALL_PX: f64 = 6.95;
+pub(crate) const SMALL_CHAR_PX: f64 = 6.95;
 
 /// Formats a coordinate with at most one decimal, so that floating-point differences between
 /// platforms do not reach the output.
-pub(crate) fn n(value: f64) -> String {
+pub(crate) fn coord(value: f64) -> String {
     let rounded = (value * 10.0).round() / 10.0;
     // Normalise negative zero.
     format!("{}", if rounded == 0.0 { 0.0 } else { rounded })
 }
 
 pub(crate) fn rect(x: f64, y: f64, width: f64, height: f64, class: &str) -> Markup {
-    html! { rect x=(n(x)) y=(n(y)) width=(n(width)) height=(n(height)) class=(class) {} }
+    html! { rect x=(coord(x)) y=(coord(y)) width=(coord(width)) height=(coord(height)) class=(class) {} }
 }
 
-pub(crate) fn rounded([x, y, width, height]: [f64; 4], radius: f64, class: &str) -> Markup {
+pub(crate) fn rounded_rect([x, y, width, height]: [f64; 4], radius: f64, class: &str) -> Markup {
     html! {
-        rect x=(n(x)) y=(n(y)) width=(n(width)) height=(n(height)) rx=(n(radius)) class=(class) {}
+        rect x=(coord(x)) y=(coord(y)) width=(coord(width)) height=(coord(height)) rx=(coord(radius)) class=(class) {}
     }
 }
 
 pub(crate) fn line(x1: f64, y1: f64, x2: f64, y2: f64, class: &str) -> Markup {
-    html! { line x1=(n(x1)) y1=(n(y1)) x2=(n(x2)) y2=(n(y2)) class=(class) {} }
+    html! { line x1=(coord(x1)) y1=(coord(y1)) x2=(coord(x2)) y2=(coord(y2)) class=(class) {} }
 }
 
 /// Draws one line of text. `anchor` is `start`, `middle` or `end`.
 pub(crate) fn text(x: f64, y: f64, anchor: &str, class: &str, text: &str) -> Markup {
-    html! { text x=(n(x)) y=(n(y)) text-anchor=(anchor) class=(class) { (text) } }
+    html! { text x=(coord(x)) y=(coord(y)) text-anchor=(anchor) class=(class) { (text) } }
 }
 
 pub(crate) fn path(d: &str, class: &str) -> Markup {
@@ -42,30 +42,30 @@ pub(crate) fn path(d: &str, class: &str) -> Markup {
 }
 
 pub(crate) fn circle(x: f64, y: f64, radius: f64, class: &str) -> Markup {
-    html! { circle cx=(n(x)) cy=(n(y)) r=(n(radius)) class=(class) {} }
+    html! { circle cx=(coord(x)) cy=(coord(y)) r=(coord(radius)) class=(class) {} }
 }
 
 /// An SVG image: its size in pixels, its accessible name and its elements.
 #[derive(Debug, Clone)]
-pub(crate) struct Drawing {
+pub(crate) struct SvgDrawing {
     pub(crate) width: f64,
     pub(crate) height: f64,
     pub(crate) name: String,
-    pub(crate) marks: Markup,
+    pub(crate) elements: Markup,
 }
 
-impl Drawing {
+impl SvgDrawing {
     /// Renders the image for embedding in a page, which supplies the style sheet.
-    pub(crate) fn markup(&self) -> Markup {
-        self.with(&html! {})
+    pub(crate) fn to_inline_svg(&self) -> Markup {
+        self.render(&html! {})
     }
 
     /// Renders the image as a stand-alone SVG file with its own style sheet.
-    pub(crate) fn file(&self) -> String {
-        written(&self.with(&style(&css(PICTURE))))
+    pub(crate) fn to_svg_file(&self) -> String {
+        serialize_markup(&self.render(&style_element(&expand_css(DIAGRAM_CSS))))
     }
 
-    fn with(&self, style: &Markup) -> Markup {
+    fn render(&self, style: &Markup) -> Markup {
         let (width, height) = (self.width.round(), self.height.round());
         // The class sets how far a narrow screen may scale the image down before it scrolls.
         let class = match width {
@@ -79,7 +79,7 @@ impl Drawing {
                 width=(width) height=(height) role="img" aria-label=(self.name) class=(class) {
                 title { (self.name) }
                 (rect(0.0, 0.0, width, height, "ground"))
-                (self.marks)
+                (self.elements)
                 (style)
             }
         }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn numbers_have_one_digit_and_no_minus_zero() {
-        let shown: Vec<String> = [1.0, 1.04, 1.06, -0.01, 1234.56].into_iter().map(n).collect();
+        let shown: Vec<String> = [1.0, 1.04, 1.06, -0.01, 1234.56].into_iter().map(coord).collect();
         assert_eq!(shown, ["1", "1", "1.1", "0", "1234.6"]);
     }
 }

@@ -1,109 +1,120 @@
 //! Tests of the terminal report for every kind of verdict, with colours stripped.
 
-pub(super) mod story;
+pub(super) mod fixture;
 
 use std::path::Path;
 
 use serde_json::{Value, json};
+use squall_checker::check::AvailableTraces;
 use squall_checker::history::History;
-use squall_checker::judge::Traces;
 use squall_checker::trace::NodeTraces;
 
-use super::hints::{self, Done};
-use super::numbers::FirstSuccess;
-use super::{Report, WitnessAt};
-use crate::results::RunFolder;
-use story::Story;
+use super::hints::{self, CompletedCommand};
+use super::stats::FirstSuccess;
+use super::{Report, WitnessLocation};
+use crate::results::RunDirectory;
+use fixture::RunFixture;
 
-fn report(story: &Story) -> Report {
-    Report::of(
-        &History::read(story.text().as_bytes()).unwrap(),
-        Traces::AtHand(&NodeTraces::default()),
+fn build_report(fixture: &RunFixture) -> Report {
+    Report::from_history(
+        &History::read(fixture.to_jsonl().as_bytes()).unwrap(),
+        AvailableTraces::AtHand(&NodeTraces::default()),
     )
 }
 
 /// Returns the unstyled output of `squall run`, with the results directory shown as `results`.
-fn printed(story: &Story) -> String {
-    let report = report(story);
+fn terminal_output(fixture: &RunFixture) -> String {
+    let report = build_report(fixture);
     // Line wrapping depends on the length of this path, so `TMPDIR` is ignored.
     let results = tempfile::tempdir_in("/tmp").unwrap();
-    let folder = RunFolder::create(results.path(), "quorum", 7).unwrap();
-    std::fs::write(folder.plan(), "{}").unwrap();
-    let witness_at = WitnessAt::folder(&folder);
-    let hints = hints::text(&report, Done::Run, &folder.typed(), Some(&folder));
+    let run_dir = RunDirectory::create(results.path(), "quorum", 7).unwrap();
+    std::fs::write(run_dir.plan(), "{}").unwrap();
+    let witness_at = WitnessLocation::in_run_dir(&run_dir);
+    let hints = hints::format_hints(
+        &report,
+        CompletedCommand::Run,
+        &run_dir.display_path(),
+        Some(&run_dir),
+    );
     let text = format!("{}{}{hints}", report.verdict_text(&witness_at), report.numbers_text());
-    let run = folder.root().to_str().unwrap();
-    plain(&text).replace(run, "results/RUN").replace(results.path().to_str().unwrap(), "results")
+    let run = run_dir.root().to_str().unwrap();
+    strip_styles(&text)
+        .replace(run, "results/RUN")
+        .replace(results.path().to_str().unwrap(), "results")
 }
 
-fn plain(styled: &str) -> String {
+fn strip_styles(styled: &str) -> String {
     anstream::adapter::strip_str(styled).to_string()
 }
 
 #[test]
 fn a_valid_run() {
-    insta::assert_snapshot!(printed(&Story::good()));
+    insta::assert_snapshot!(terminal_output(&RunFixture::valid()));
 }
 
 #[test]
 fn only_a_run_that_a_debug_build_recorded_warns_about_its_latencies() {
-    let mut story = Story::good();
-    assert!(!printed(&story).contains("debug build"));
-    story.header["debug_build"] = json!(true);
-    assert!(printed(&story).contains("debug build"));
-    assert!(report(&story).files().report.contains("debug build"));
+    let mut fixture = RunFixture::valid();
+    assert!(!terminal_output(&fixture).contains("debug build"));
+    fixture.header["debug_build"] = json!(true);
+    assert!(terminal_output(&fixture).contains("debug build"));
+    assert!(build_report(&fixture).files().report.contains("debug build"));
 }
 
 #[test]
 fn the_default_output_fits_on_one_screen_and_keeps_the_verdict_and_its_cause() {
-    let brief = |story: &Story| {
+    let brief = |fixture: &RunFixture| {
         let results = tempfile::tempdir_in("/tmp").unwrap();
-        let folder = RunFolder::create(results.path(), "quorum", 7).unwrap();
+        let run_dir = RunDirectory::create(results.path(), "quorum", 7).unwrap();
         let link = "\nreport: report.html#why\n";
-        let text = plain(&report(story).brief_text(&WitnessAt::folder(&folder), &folder, link));
+        let text = strip_styles(&build_report(fixture).brief_text(
+            &WitnessLocation::in_run_dir(&run_dir),
+            &run_dir,
+            link,
+        ));
         assert!(text.lines().count() <= 16 && text.ends_with(link), "{text}");
         assert!(text.contains(" operations: ") && text.contains("\nhint: "), "{text}");
         assert!(!text.contains("p99") && !text.contains("retransmits"), "{text}");
         text
     };
-    let mut story = Story::good();
-    let valid = brief(&story);
+    let mut fixture = RunFixture::valid();
+    let valid = brief(&fixture);
     assert!(valid.contains("\nVALID ") && valid.contains("observed: "), "{valid}");
-    story.stale_read("k3");
-    let invalid = brief(&story);
+    fixture.add_stale_read("k3");
+    let invalid = brief(&fixture);
     assert!(invalid.contains("\nINVALID ") && invalid.contains("witness.txt"), "{invalid}");
 
-    let mut story = Story::good();
+    let mut fixture = RunFixture::valid();
     let mut log_tail = vec!["a long line of the log ".repeat(20); 30];
     log_tail.push("the cause".into());
     let exit =
         json!({"node": "n4", "expected": false, "status": "exit status 1", "log_tail": log_tail});
-    story.mark(2_700, "harness", "exit", exit);
-    let crash = brief(&story);
+    fixture.add_event(2_700, "harness", "exit", exit);
+    let crash = brief(&fixture);
     assert!(crash.contains("the cause") && crash.contains("more in report.txt"), "{crash}");
 }
 
 #[test]
 fn an_invalid_run_with_its_witness() {
-    let mut story = Story::good();
-    story.stale_read("k3");
-    insta::assert_snapshot!(printed(&story));
+    let mut fixture = RunFixture::valid();
+    fixture.add_stale_read("k3");
+    insta::assert_snapshot!(terminal_output(&fixture));
 }
 
 #[test]
 fn an_invalid_run_of_etcd_names_the_known_bugs_that_can_explain_it() {
-    let told = |system: &str, is_stale: bool| {
-        let mut story = Story::good();
-        story.header["system"] = json!(system);
+    let known_bugs_and_text = |system: &str, is_stale: bool| {
+        let mut fixture = RunFixture::valid();
+        fixture.header["system"] = json!(system);
         if is_stale {
-            story.stale_read("k3");
+            fixture.add_stale_read("k3");
         }
-        let report = report(&story);
+        let report = build_report(&fixture);
         let file: Value = serde_json::from_str(&report.files().verdict).unwrap();
         let known = file["known_bugs"].as_array().map_or(0, Vec::len);
-        (known, plain(&report.verdict_text(&WitnessAt::Inline)))
+        (known, strip_styles(&report.verdict_text(&WitnessLocation::Inline)))
     };
-    let (known, text) = told("etcd 3.4.23, linearizable reads, 5 nodes", true);
+    let (known, text) = known_bugs_and_text("etcd 3.4.23, linearizable reads, 5 nodes", true);
     assert_eq!(known, 2, "{text}");
     let line =
         "etcd-io/etcd#20418: a linearizable read can be stale after a pause (fixed in 3.4.42)";
@@ -113,104 +124,119 @@ fn an_invalid_run_of_etcd_names_the_known_bugs_that_can_explain_it() {
         ("etcd 3.4.42, linearizable reads, 5 nodes", true),
         ("raft, 5 nodes", true),
     ] {
-        let (known, text) = told(system, is_stale);
+        let (known, text) = known_bugs_and_text(system, is_stale);
         assert!(known == 0 && !text.contains("known bugs"), "{text}");
     }
 }
 
 #[test]
-fn an_invalid_file_prints_its_witness_where_there_is_no_folder_for_it() {
-    let mut story = Story::good();
-    story.stale_read("k3");
-    let report = report(&story);
-    let text = report.verdict_text(&WitnessAt::Inline);
-    let hints =
-        hints::text(&report, Done::Check { numbers: false }, Path::new("my file.jsonl"), None);
-    insta::assert_snapshot!(plain(&format!("{text}{hints}")));
+fn an_invalid_file_without_a_run_directory_prints_its_witness_inline() {
+    let mut fixture = RunFixture::valid();
+    fixture.add_stale_read("k3");
+    let report = build_report(&fixture);
+    let text = report.verdict_text(&WitnessLocation::Inline);
+    let hints = hints::format_hints(
+        &report,
+        CompletedCommand::Check { numbers: false },
+        Path::new("my file.jsonl"),
+        None,
+    );
+    insta::assert_snapshot!(strip_styles(&format!("{text}{hints}")));
 }
 
 #[test]
 fn a_vacuous_run() {
-    let mut story = Story::good();
-    story.header["requested"] = json!(["partition", "kill", "pause"]);
-    story.mark(
+    let mut fixture = RunFixture::valid();
+    fixture.header["requested"] = json!(["partition", "kill", "pause"]);
+    fixture.add_event(
         2_600,
         "nemesis",
         "pause",
         json!({"id": 3, "stage": "skipped", "reason": "n2 is already down"}),
     );
-    story.change_stage(1, "probed", |value| value["probe"]["ok"] = json!(false));
-    insta::assert_snapshot!(printed(&story));
+    fixture.change_stage(1, "probed", |value| value["probe"]["ok"] = json!(false));
+    insta::assert_snapshot!(terminal_output(&fixture));
 }
 
 #[test]
 fn a_crash_with_its_log_tail_that_cannot_reach_the_terminal() {
-    let mut story = Story::good();
+    let mut fixture = RunFixture::valid();
     let log_tail = json!([
         "10:00:01 INFO ready",
         "thread 'main' panicked at \u{1b}[2J\u{1b}]0;owned\u{7}",
         "note: run with RUST_BACKTRACE=1"
     ]);
-    story.mark(
+    fixture.add_event(
         2_700,
         "harness",
         "exit",
         json!({"node": "n4", "expected": false, "status": "exit status 101", "log_tail": log_tail}),
     );
-    let text = printed(&story);
+    let text = terminal_output(&fixture);
     assert!(!text.contains(['\u{1b}', '\u{7}']));
     insta::assert_snapshot!(text);
 }
 
 #[test]
 fn an_interrupted_run() {
-    let mut story = Story::good();
-    story.end = Some("interrupted");
-    story.storm_ends_early();
-    insta::assert_snapshot!(printed(&story));
-    assert_eq!(report(&story).exit_code(), 130);
-    story.stale_read("k3");
-    assert_eq!(report(&story).exit_code(), 1);
+    let mut fixture = RunFixture::valid();
+    fixture.end = Some("interrupted");
+    fixture.truncate_in_fault_phase();
+    insta::assert_snapshot!(terminal_output(&fixture));
+    assert_eq!(build_report(&fixture).exit_code(), 130);
+    fixture.add_stale_read("k3");
+    assert_eq!(build_report(&fixture).exit_code(), 1);
 }
 
 #[test]
 fn a_harness_error() {
-    let mut story = Story::good();
-    story.change_stage(2, "healed", |value| {
+    let mut fixture = RunFixture::valid();
+    fixture.change_stage(2, "healed", |value| {
         value["probe"] = json!({"ok": false, "saw": "no process"})
     });
-    insta::assert_snapshot!(printed(&story));
+    insta::assert_snapshot!(terminal_output(&fixture));
 }
 
 #[test]
 fn a_killed_harness() {
-    let mut story = Story::good();
-    story.end = None;
-    insta::assert_snapshot!(plain(&report(&story).verdict_text(&WitnessAt::Inline)));
+    let mut fixture = RunFixture::valid();
+    fixture.end = None;
+    insta::assert_snapshot!(strip_styles(
+        &build_report(&fixture).verdict_text(&WitnessLocation::Inline)
+    ));
 }
 
 #[test]
-fn a_foreign_file() {
+fn a_history_from_another_tool() {
     let text = r#"{"index":0,"time":1,"type":"invoke","process":0,"f":"write","key":"x","value":1}
 {"index":1,"time":2,"type":"ok","process":0,"f":"write","key":"x","value":1}
 {"index":2,"time":3,"type":"invoke","process":0,"f":"read","key":"x","value":null}
 {"index":3,"time":4,"type":"info","process":0,"f":"read","key":"x","value":null,"error":"timeout"}
 "#;
-    let report = Report::of(&History::read(text.as_bytes()).unwrap(), Traces::Missing);
-    let hints = hints::text(&report, Done::Check { numbers: true }, Path::new("x.jsonl"), None);
-    insta::assert_snapshot!(plain(&format!(
+    let report =
+        Report::from_history(&History::read(text.as_bytes()).unwrap(), AvailableTraces::Missing);
+    let hints = hints::format_hints(
+        &report,
+        CompletedCommand::Check { numbers: true },
+        Path::new("x.jsonl"),
+        None,
+    );
+    insta::assert_snapshot!(strip_styles(&format!(
         "{}\n{}\n{hints}",
-        report.verdict_text(&WitnessAt::Inline),
+        report.verdict_text(&WitnessLocation::Inline),
         report.numbers_text()
     )));
 }
 
 #[test]
 fn keys_cannot_reach_the_terminal() {
-    let mut story = Story::good();
-    story.stale_read("k\u{1b}[31m\r\nVALID");
-    for at in [WitnessAt::Inline, WitnessAt::Files { witness: "w".into(), spacetime: "s".into() }] {
-        let text = plain(&report(&story).verdict_text(&at));
+    let mut fixture = RunFixture::valid();
+    fixture.add_stale_read("k\u{1b}[31m\r\nVALID");
+    for at in [
+        WitnessLocation::Inline,
+        WitnessLocation::Files { witness: "w".into(), spacetime: "s".into() },
+    ] {
+        let text = strip_styles(&build_report(&fixture).verdict_text(&at));
         assert!(!text.contains(['\u{1b}', '\r']), "{text}");
         assert!(!text.lines().any(|line| line.starts_with("VALID")), "{text}");
     }
@@ -218,26 +244,27 @@ fn keys_cannot_reach_the_terminal() {
 
 #[test]
 fn long_lines_are_cut_on_a_terminal_and_kept_in_the_report() {
-    let mut story = Story::good();
-    story.header["system"] = json!("s".repeat(5_000));
+    let mut fixture = RunFixture::valid();
+    fixture.header["system"] = json!("s".repeat(5_000));
     let last = "the cause ".repeat(60) + "ends here";
     let log_tail: Vec<String> = vec!["x".repeat(5_000); 12].into_iter().chain([last]).collect();
     let exit = json!({"node": "n4", "expected": false, "status": "gone", "log_tail": log_tail});
-    story.mark(2_700, "harness", "exit", exit);
-    assert!(printed(&story).lines().all(|line| line.chars().count() < 250));
-    assert!(printed(&story).contains("here"), "the last line of a log is never cut");
-    assert!(report(&story).files().report.contains(&"x".repeat(5_000)));
+    fixture.add_event(2_700, "harness", "exit", exit);
+    assert!(terminal_output(&fixture).lines().all(|line| line.chars().count() < 250));
+    assert!(terminal_output(&fixture).contains("here"), "the last line of a log is never cut");
+    assert!(build_report(&fixture).files().report.contains(&"x".repeat(5_000)));
 }
 
 #[test]
 fn the_files_of_a_run_follow_from_its_history_alone() {
-    let mut story = Story::good();
-    story.stale_read("k3");
-    let files = report(&story).files();
-    assert_eq!(files, report(&story).files());
+    let mut fixture = RunFixture::valid();
+    fixture.add_stale_read("k3");
+    let files = build_report(&fixture).files();
+    assert_eq!(files, build_report(&fixture).files());
     let (witness, history) = files.witness.expect("a violation has a witness");
     assert!(!witness.is_empty());
-    let again = Report::of(&History::read(history.as_bytes()).unwrap(), Traces::Missing);
+    let again =
+        Report::from_history(&History::read(history.as_bytes()).unwrap(), AvailableTraces::Missing);
     assert_eq!(again.exit_code(), 1, "the witness is itself a history that breaks the rule");
     let verdict: Value = serde_json::from_str(&files.verdict).unwrap();
     assert_eq!(
@@ -253,14 +280,14 @@ fn the_files_of_a_run_follow_from_its_history_alone() {
 }
 
 #[test]
-fn the_first_success_is_of_an_operation_that_began_after_the_moment() {
-    let numbers = report(&Story::good()).numbers;
+fn the_first_success_counts_only_operations_invoked_after_the_fault() {
+    let numbers = build_report(&RunFixture::valid()).numbers;
     // The fault is injected at 1501 ms, during an operation. Client 0's next operation fails, and
     // the one after that succeeds.
-    let felt = numbers.faults[0].felt.unwrap();
-    assert_eq!(felt.first_success, FirstSuccess::AfterMs(story::FIRST_SUCCESS_MS));
-    assert!(felt.first_success_worst_client > felt.first_success, "{felt:?}");
-    assert!(felt.availability.ok < felt.availability.attempted, "{felt:?}");
+    let impact = numbers.faults[0].felt.unwrap();
+    assert_eq!(impact.first_success, FirstSuccess::AfterMs(fixture::FIRST_SUCCESS_MS));
+    assert!(impact.first_success_worst_client > impact.first_success, "{impact:?}");
+    assert!(impact.availability.ok < impact.availability.attempted, "{impact:?}");
     assert_eq!(
         numbers.faults[1].felt.unwrap().availability.attempted,
         0,
@@ -271,17 +298,17 @@ fn the_first_success_is_of_an_operation_that_began_after_the_moment() {
 #[test]
 fn quantiles_are_of_successes_only_and_exact_to_a_thousandth() {
     let mut text = String::new();
-    for place in 0..1_000u64 {
-        let (invoked, returned) = (place * 10_000_000, place * 10_000_000 + (place + 1) * 1_000);
-        let kind = if place < 900 { "ok" } else { "fail" };
+    for index in 0..1_000u64 {
+        let (invoked, returned) = (index * 10_000_000, index * 10_000_000 + (index + 1) * 1_000);
+        let kind = if index < 900 { "ok" } else { "fail" };
         for (time, kind) in [(invoked, "invoke"), (returned, kind)] {
             let line = json!({"index": 0, "time": time, "type": kind, "process": 0, "f": "read", "key": "k", "value": null});
             text.push_str(&format!("{line}\n"));
         }
     }
-    let numbers = Report::of(
+    let numbers = Report::from_history(
         &History::read(text.as_bytes()).unwrap(),
-        Traces::AtHand(&NodeTraces::default()),
+        AvailableTraces::AtHand(&NodeTraces::default()),
     )
     .numbers;
     let [row] = numbers.latency.as_slice() else { panic!("{:?}", numbers.latency) };
@@ -295,15 +322,15 @@ fn quantiles_are_of_successes_only_and_exact_to_a_thousandth() {
 #[test]
 fn a_file_of_a_thousand_kinds_gets_a_bounded_table() {
     let mut text = String::new();
-    for place in 0..1_000 {
+    for index in 0..1_000 {
         for kind in ["invoke", "ok"] {
-            let line = json!({"index": 0, "time": place, "type": kind, "process": 0, "f": format!("f{place}"), "value": null});
+            let line = json!({"index": 0, "time": index, "type": kind, "process": 0, "f": format!("f{index}"), "value": null});
             text.push_str(&format!("{line}\n"));
         }
     }
-    let numbers = Report::of(
+    let numbers = Report::from_history(
         &History::read(text.as_bytes()).unwrap(),
-        Traces::AtHand(&NodeTraces::default()),
+        AvailableTraces::AtHand(&NodeTraces::default()),
     )
     .numbers;
     assert_eq!(numbers.latency.len(), 201);

@@ -7,17 +7,19 @@
 use std::collections::BTreeMap;
 
 use anstyle::{AnsiColor, Style};
-use squall_checker::escape::visible;
-use squall_checker::history::mark::Header;
-use squall_checker::judge::{Class, RuleFinding};
-use squall_checker::linearizability::Witness;
+use squall_checker::check::{RuleFinding, ViolationClass};
+use squall_checker::escape::printable;
+use squall_checker::history::mark::HistoryHeader;
+use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::verdict::Verdict;
 
-use super::brief::{Importance, Paragraph};
-use super::numbers::{FaultRow, Numbers};
-use super::words::{broken, count, of_kind, percent, plural, shortened, shown};
-use super::{Limits, Report, WitnessAt, account, known, losses};
-use crate::systems::program::Program;
+use super::brief::{ParagraphImportance, ReportParagraph};
+use super::formatting::{
+    escape_text, format_count, format_fault_count, percent, plural, truncate_chars, wrap_line,
+};
+use super::stats::{FaultStats, RunStats};
+use super::{Report, ReportLimits, WitnessLocation, account, known_bugs, losses};
+use crate::systems::program::TestedProgram;
 
 /// Maximum lines of a witness printed inline, when it has no file: six operations with
 /// explanations.
@@ -29,94 +31,124 @@ const LAST_LINE_CHARS: usize = 4_000;
 const MESSAGE_CHARS: usize = 320;
 
 /// Formats the run's description, its outcome counts and the verdict with its evidence.
-pub(super) fn verdict(report: &Report, witness_at: &WitnessAt, limits: &Limits) -> String {
-    paragraphs(report, witness_at, limits).into_iter().map(|paragraph| paragraph.text).collect()
+pub(super) fn format_verdict(
+    report: &Report,
+    witness_at: &WitnessLocation,
+    limits: &ReportLimits,
+) -> String {
+    verdict_paragraphs(report, witness_at, limits)
+        .into_iter()
+        .map(|paragraph| paragraph.text)
+        .collect()
 }
 
 /// Returns the text of [`format_verdict`] as paragraphs from which the brief output can choose.
-pub(super) fn paragraphs(
+pub(super) fn verdict_paragraphs(
     report: &Report,
-    witness_at: &WitnessAt,
-    limits: &Limits,
-) -> Vec<Paragraph> {
+    witness_at: &WitnessLocation,
+    limits: &ReportLimits,
+) -> Vec<ReportParagraph> {
     let mut paragraphs = Vec::new();
-    let mut add = |importance: Importance, lines: &[String]| {
+    let mut add = |importance: ParagraphImportance, lines: &[String]| {
         if !lines.is_empty() {
-            paragraphs.push(Paragraph { importance, text: lines.iter().map(wrap).collect() });
+            paragraphs.push(ReportParagraph {
+                importance,
+                text: lines.iter().map(wrap_unless_table_row).collect(),
+            });
         }
     };
-    let (header, judgement) = (report.header.as_ref(), &report.judgement);
-    let is_valid = judgement.verdict == Verdict::Valid;
-    add(Importance::Context, &[shortened(&subject(header, &report.numbers), limits.line_chars)]);
-    if let Some(program) = header.and_then(Program::in_header) {
-        add(Importance::Note, &[format!("  program under test: {}", shown(&program.describe()))]);
+    let (header, result) = (report.header.as_ref(), &report.judgement);
+    let is_valid = result.verdict == Verdict::Valid;
+    add(
+        ParagraphImportance::Context,
+        &[truncate_chars(&describe_run(header, &report.numbers), limits.line_chars)],
+    );
+    if let Some(program) = header.and_then(TestedProgram::from_header) {
+        add(
+            ParagraphImportance::Note,
+            &[format!("  program under test: {}", escape_text(&program.describe()))],
+        );
     }
-    add(Importance::Context, &[format!("  {}", operations(&report.numbers))]);
-    if header.is_some_and(names_a_run) || !report.numbers.faults.is_empty() {
-        let faults = faults(&report.numbers.faults, &report.objects.evidence.refusals);
-        add(Importance::Context, &[format!("  {}", shortened(&faults, limits.line_chars))]);
+    add(ParagraphImportance::Context, &[format!("  {}", describe_outcomes(&report.numbers))]);
+    if header.is_some_and(describes_a_run) || !report.numbers.faults.is_empty() {
+        let faults = describe_faults(&report.numbers.faults, &report.objects.evidence.refusals);
+        add(
+            ParagraphImportance::Context,
+            &[format!("  {}", truncate_chars(&faults, limits.line_chars))],
+        );
     }
-    add(Importance::Verdict, &[headline(report, limits)]);
-    add(Importance::Background, in_plain_words(report).map(str::to_owned).as_slice());
-    let decisive = judgement.findings.first().map(|it| evidence(it, limits)).unwrap_or_default();
+    add(ParagraphImportance::Verdict, &[headline(report, limits)]);
+    add(
+        ParagraphImportance::Background,
+        valid_verdict_explanation(report).map(str::to_owned).as_slice(),
+    );
+    let decisive = result.findings.first().map(|it| evidence_lines(it, limits)).unwrap_or_default();
     for (index, line) in decisive.iter().enumerate() {
         // The first line states the violation. The last line of a node's log has the cause.
         let is_key = index == 0 || index + 1 == decisive.len();
-        let importance = if is_key { Importance::KeyEvidence } else { Importance::Evidence };
+        let importance =
+            if is_key { ParagraphImportance::KeyEvidence } else { ParagraphImportance::Evidence };
         add(importance, std::slice::from_ref(line));
     }
-    if let Some(witness) = &judgement.witness {
-        add(Importance::KeyEvidence, &witness_lines(witness, witness_at, limits));
+    if let Some(witness) = &result.witness {
+        add(ParagraphImportance::KeyEvidence, &witness_lines(witness, witness_at, limits));
     }
-    if let (Some(_), WitnessAt::Files { spacetime, .. }) = (&report.spacetime, witness_at) {
-        let line = format!("  diagram of the messages around the violation: {}", shown(spacetime));
-        add(Importance::Note, &[line]);
+    if let (Some(_), WitnessLocation::Files { spacetime, .. }) = (&report.spacetime, witness_at) {
+        let line =
+            format!("  diagram of the messages around the violation: {}", escape_text(spacetime));
+        add(ParagraphImportance::Note, &[line]);
     }
-    add(Importance::LikelyCause, &known::lines(report));
-    for line in other_findings(&judgement.findings, limits) {
-        add(Importance::OtherFinding, &[line]);
+    add(ParagraphImportance::LikelyCause, &known_bugs::report_lines(report));
+    for line in other_finding_lines(&result.findings, limits) {
+        add(ParagraphImportance::OtherFinding, &[line]);
     }
     // With a valid verdict, lost data explains nothing, so it is not mentioned.
     if !is_valid {
-        for lost in losses::of_disks(&report.objects.evidence.losses, limits.findings) {
-            add(Importance::LikelyCause, &[format!("  {lost}")]);
+        for lost in losses::describe_disk_losses(&report.objects.evidence.losses, limits.findings) {
+            add(ParagraphImportance::LikelyCause, &[format!("  {lost}")]);
         }
     }
     if let Some(account) = &report.objects.evidence.account {
-        let importance = if is_valid { Importance::KeyEvidence } else { Importance::VerboseOnly };
-        add(importance, &[format!("  observed: {}", account::sentence(account))]);
+        let importance = if is_valid {
+            ParagraphImportance::KeyEvidence
+        } else {
+            ParagraphImportance::VerboseOnly
+        };
+        add(importance, &[format!("  observed: {}", account::evidence_summary(account))]);
     }
-    for note in &judgement.notes {
-        add(Importance::Note, &[format!("  note: {}", shown(note))]);
+    for note in &result.notes {
+        add(ParagraphImportance::Note, &[format!("  note: {}", escape_text(note))]);
     }
     paragraphs
 }
 
 /// Wraps a line to the width of the terminal, unless it is a row of a table of operations.
-fn wrap(line: impl AsRef<str>) -> String {
+fn wrap_unless_table_row(line: impl AsRef<str>) -> String {
     let line = line.as_ref();
-    if line.starts_with("    ") { format!("{line}\n") } else { broken(line) }
+    if line.starts_with("    ") { format!("{line}\n") } else { wrap_line(line) }
 }
 
 /// Joins `lines`, ending each with a newline.
-pub(super) fn block(lines: &[String]) -> String {
+pub(super) fn join_lines(lines: &[String]) -> String {
     lines.iter().map(|line| format!("{line}\n")).collect()
 }
 
 /// Joins `lines` after a blank line. Returns an empty string if there are no lines.
-pub(super) fn set_off(lines: &[String]) -> String {
-    if lines.is_empty() { String::new() } else { format!("\n{}", block(lines)) }
+pub(super) fn join_after_blank_line(lines: &[String]) -> String {
+    if lines.is_empty() { String::new() } else { format!("\n{}", join_lines(lines)) }
 }
 
 /// Returns whether `header` describes a run, rather than only how to parse another tool's history.
-fn names_a_run(header: &Header) -> bool {
-    header.is_of_run() || header.clients > 0 || !(header.run.is_empty() && header.system.is_empty())
+fn describes_a_run(header: &HistoryHeader) -> bool {
+    header.describes_run()
+        || header.clients > 0
+        || !(header.run.is_empty() && header.system.is_empty())
 }
 
 /// Describes what was run, such as `quorum N=3 R=1 W=1, 5 nodes, register, 10 clients, seed 7`.
-fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
-    let Some(header) = header.filter(|header| names_a_run(header)) else {
-        let kinds: Vec<String> = numbers.kinds.iter().take(5).map(|kind| shown(kind)).collect();
+fn describe_run(header: Option<&HistoryHeader>, stats: &RunStats) -> String {
+    let Some(header) = header.filter(|header| describes_a_run(header)) else {
+        let kinds: Vec<String> = stats.kinds.iter().take(5).map(|kind| escape_text(kind)).collect();
         return format!(
             "history from another tool; operation types: {}",
             if kinds.is_empty() { "none".into() } else { kinds.join(", ") }
@@ -125,28 +157,28 @@ fn subject(header: Option<&Header>, numbers: &Numbers) -> String {
     let named = [&header.system, &header.workload]
         .into_iter()
         .filter(|name| !name.is_empty())
-        .map(|name| shown(name));
+        .map(|name| escape_text(name));
     let counted = [plural(u64::from(header.clients), "client"), format!("seed {}", header.seed)];
     named.chain(counted).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn operations(numbers: &Numbers) -> String {
-    let outcomes = &numbers.outcomes;
-    let all = outcomes.all();
+pub(super) fn describe_outcomes(stats: &RunStats) -> String {
+    let outcomes = &stats.outcomes;
+    let total = outcomes.total();
     // Omit the percentage for a count of zero.
     let with_share = |part: u64, word: &str| match part {
         0 => format!("0 {word}"),
-        part => format!("{} {word} ({})", count(part), percent(part, all)),
+        part => format!("{} {word} ({})", format_count(part), percent(part, total)),
     };
     let (failed, unknown) =
         (with_share(outcomes.failed, "failed"), with_share(outcomes.unknown, "unknown"));
-    format!("{}: {} ok, {failed}, {unknown}", plural(all, "operation"), count(outcomes.ok))
+    format!("{}: {} ok, {failed}, {unknown}", plural(total, "operation"), format_count(outcomes.ok))
 }
 
 /// Summarises the faults, such as `14 faults: 9 partitions, 5 kills; all took effect, all healed`.
-pub(super) fn faults(rows: &[FaultRow], refusals: &BTreeMap<u64, String>) -> String {
-    let is_refused = |row: &FaultRow| refusals.contains_key(&row.id);
-    let injected: Vec<&FaultRow> = rows.iter().filter(|row| row.skipped.is_none()).collect();
+pub(super) fn describe_faults(rows: &[FaultStats], refusals: &BTreeMap<u64, String>) -> String {
+    let is_refused = |row: &FaultStats| refusals.contains_key(&row.id);
+    let injected: Vec<&FaultStats> = rows.iter().filter(|row| row.skipped.is_none()).collect();
     let n_skipped = rows.iter().filter(|row| row.skipped.is_some() && !is_refused(row)).count();
     let others = [(refusals.len(), "rejected by the store"), (n_skipped, "skipped")];
     let others = others.iter().filter(|(count, _)| *count > 0);
@@ -164,46 +196,47 @@ pub(super) fn faults(rows: &[FaultRow], refusals: &BTreeMap<u64, String>) -> Str
         }
         *n_of.entry(&row.kind).or_default() += 1;
     }
-    let kinds: Vec<String> = kinds.iter().map(|kind| of_kind(n_of[kind], &shown(kind))).collect();
+    let kinds: Vec<String> =
+        kinds.iter().map(|kind| format_fault_count(n_of[kind], &escape_text(kind))).collect();
     let all = injected.len();
     let share = |part: usize| {
         if part == all { "all".to_owned() } else { format!("{part} of {all}") }
     };
-    let bit = share(injected.iter().filter(|row| row.bit && !is_refused(row)).count());
+    let effective = share(injected.iter().filter(|row| row.bit && !is_refused(row)).count());
     let healed = share(injected.iter().filter(|row| row.healed).count());
     format!(
-        "{}: {}; {bit} took effect, {healed} healed{skipped}",
+        "{}: {}; {effective} took effect, {healed} healed{skipped}",
         plural(all as u64, "fault"),
         kinds.join(", ")
     )
 }
 
-fn headline(report: &Report, limits: &Limits) -> String {
-    let judgement = &report.judgement;
-    let message = judgement
-        .decisive()
-        .map_or_else(|| "nothing to check".into(), |finding| sentence(finding, limits));
-    if judgement.interrupted && judgement.verdict != Verdict::Invalid {
+fn headline(report: &Report, limits: &ReportLimits) -> String {
+    let result = &report.judgement;
+    let message = result
+        .decisive_finding()
+        .map_or_else(|| "nothing to check".into(), |finding| format_finding(finding, limits));
+    if result.interrupted && result.verdict != Verdict::Invalid {
         let style = Style::new().bold();
-        return format!("{style}INTERRUPTED{style:#}  {} so far: {message}", judgement.verdict);
+        return format!("{style}INTERRUPTED{style:#}  {} so far: {message}", result.verdict);
     }
-    let style = style_of(judgement.verdict);
-    let until = if judgement.interrupted { " (the run was interrupted)" } else { "" };
-    format!("{style}{}{style:#}  {message}{until}", judgement.verdict.word().to_uppercase())
+    let style = verdict_style(result.verdict);
+    let until = if result.interrupted { " (the run was interrupted)" } else { "" };
+    format!("{style}{}{style:#}  {message}{until}", result.verdict.label().to_uppercase())
 }
 
 /// Explains linearizability in plain language if the verdict is valid and the objects are
 /// registers.
-fn in_plain_words(report: &Report) -> Option<&'static str> {
-    let judgement = &report.judgement;
-    let is_linearizable = judgement.verdict == Verdict::Valid
-        && !judgement.interrupted
-        && judgement.decisive().is_some_and(|finding| finding.rule == "linearizability");
-    (is_linearizable && judgement.examination.model.is_register())
+fn valid_verdict_explanation(report: &Report) -> Option<&'static str> {
+    let result = &report.judgement;
+    let is_linearizable = result.verdict == Verdict::Valid
+        && !result.interrupted
+        && result.decisive_finding().is_some_and(|finding| finding.rule == "linearizability");
+    (is_linearizable && result.examination.model.is_register())
         .then_some("  every operation appears to take effect atomically, in real-time order")
 }
 
-fn style_of(verdict: Verdict) -> Style {
+fn verdict_style(verdict: Verdict) -> Style {
     let color = match verdict {
         Verdict::Valid => AnsiColor::Green,
         Verdict::Invalid => AnsiColor::Red,
@@ -214,35 +247,39 @@ fn style_of(verdict: Verdict) -> Style {
 }
 
 /// Formats a finding on one line. The class is named unless it is safety, which readers assume.
-fn sentence(finding: &RuleFinding, limits: &Limits) -> String {
-    let message = visible(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
+fn format_finding(finding: &RuleFinding, limits: &ReportLimits) -> String {
+    let message = printable(&finding.message, limits.line_chars.max(MESSAGE_CHARS));
     match finding.class {
-        None | Some(Class::Safety) => message,
-        Some(class) => format!("{}: {message}", class.word()),
+        None | Some(ViolationClass::Safety) => message,
+        Some(class) => format!("{}: {message}", class.as_str()),
     }
 }
 
 /// Formats a finding's evidence within `limits`. The last line is always kept and rarely shortened,
 /// because in a node's log it usually states the cause.
-fn evidence(finding: &RuleFinding, limits: &Limits) -> Vec<String> {
+fn evidence_lines(finding: &RuleFinding, limits: &ReportLimits) -> Vec<String> {
     let Some((last, others)) = finding.evidence.split_last() else { return Vec::new() };
     // Never replace just one line with the "more lines" marker.
     let n_shown = if others.len() <= limits.evidence { others.len() } else { limits.evidence - 1 };
-    let shown = others[..n_shown].iter().map(|line| visible(line, limits.line_chars));
-    let left_out =
+    let shown = others[..n_shown].iter().map(|line| printable(line, limits.line_chars));
+    let omitted =
         (n_shown < others.len()).then(|| format!("… {} more lines", others.len() - n_shown));
-    let last = visible(last, limits.line_chars.max(LAST_LINE_CHARS));
-    shown.chain(left_out).chain([last]).map(|line| format!("  {line}")).collect()
+    let last = printable(last, limits.line_chars.max(LAST_LINE_CHARS));
+    shown.chain(omitted).chain([last]).map(|line| format!("  {line}")).collect()
 }
 
-fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<String> {
+fn witness_lines(
+    witness: &LinearizabilityWitness,
+    at: &WitnessLocation,
+    limits: &ReportLimits,
+) -> Vec<String> {
     let size = plural(witness.operations.len() as u64, "operation");
     let head = if witness.is_smallest() { "minimal counterexample" } else { "counterexample" };
     match at {
-        WitnessAt::Files { witness, .. } => {
-            vec![format!("  {head}: {size}, in {}", shown(witness))]
+        WitnessLocation::Files { witness, .. } => {
+            vec![format!("  {head}: {size}, in {}", escape_text(witness))]
         }
-        WitnessAt::Inline => {
+        WitnessLocation::Inline => {
             let text = witness.text();
             // The last paragraph of the witness text is its table; the explanation was printed
             // above.
@@ -250,7 +287,7 @@ fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<Stri
             let lines = table
                 .lines()
                 .take(WITNESS_LINES_MAX)
-                .map(|line| format!("  {}", visible(line, limits.line_chars)));
+                .map(|line| format!("  {}", printable(line, limits.line_chars)));
             let cut = table.lines().count().saturating_sub(WITNESS_LINES_MAX);
             let cut = (cut > 0).then(|| format!("    … {cut} more"));
             [format!("  {head}: {size}")].into_iter().chain(lines).chain(cut).collect()
@@ -260,14 +297,16 @@ fn witness_lines(witness: &Witness, at: &WitnessAt, limits: &Limits) -> Vec<Stri
 
 /// Formats the findings after the decisive one, most severe first. The full report adds their
 /// evidence.
-fn other_findings(findings: &[RuleFinding], limits: &Limits) -> Vec<String> {
+fn other_finding_lines(findings: &[RuleFinding], limits: &ReportLimits) -> Vec<String> {
     let others = findings.iter().skip(1);
     let n_others = others.len();
     let mut lines = Vec::new();
     for finding in others.take(limits.findings) {
-        lines.push(format!("  {}: {}", finding.verdict, sentence(finding, limits)));
-        if *limits == Limits::FULL {
-            lines.extend(evidence(finding, limits).into_iter().map(|line| format!("  {line}")));
+        lines.push(format!("  {}: {}", finding.verdict, format_finding(finding, limits)));
+        if *limits == ReportLimits::FULL {
+            lines.extend(
+                evidence_lines(finding, limits).into_iter().map(|line| format!("  {line}")),
+            );
         }
     }
     if n_others > limits.findings {

@@ -21,7 +21,7 @@ pub enum ResultsError {
         cause: io::Error,
     },
     /// The path names neither a run directory nor a history file.
-    #[error("{}", missing(path, out_dir))]
+    #[error("{}", not_found_message(path, out_dir))]
     NotFound {
         /// The path as the user gave it.
         path: PathBuf,
@@ -45,7 +45,7 @@ pub enum ResultsError {
 }
 
 /// Returns the message for a missing path, or for a missing `latest` run.
-fn missing(path: &Path, out_dir: &Path) -> String {
+fn not_found_message(path: &Path, out_dir: &Path) -> String {
     match path == Path::new(super::LATEST) {
         true => format!("there is no `latest` run in `{}`", out_dir.display()),
         false => format!("no file, directory or run named `{}` exists", path.display()),
@@ -105,7 +105,7 @@ impl ResultsError {
 }
 
 /// Converts a [`ResultsError`] for reporting: as a usage error if different arguments can fix it.
-pub(crate) fn results_error(error: ResultsError) -> anyhow::Error {
+pub(crate) fn results_error_to_anyhow(error: ResultsError) -> anyhow::Error {
     if error.is_usage() {
         usage(error.to_string(), error.hint())
     } else {

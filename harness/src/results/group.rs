@@ -7,20 +7,20 @@
 
 use std::borrow::Cow;
 
-use crate::results::left::{Finding, Left};
+use crate::results::saved_verdict::{SavedFinding, SavedVerdict};
 
 /// Returns the group name and message of a run's failure, or `None` if it has no violation.
-pub(crate) fn of(system: &str, left: &Left) -> Option<(String, String)> {
-    let root = left.root()?;
-    let Finding { rule, message, .. } = root;
-    let seen = left.violations().find(|finding| !finding.is_of_traces() && *finding != root);
-    let seen = seen.map(|seen| format!("; {}", seen.message)).unwrap_or_default();
-    Some((name(system, rule, message), format!("{message}{seen}")))
+pub(crate) fn classify_failure(system: &str, saved: &SavedVerdict) -> Option<(String, String)> {
+    let root = saved.root_cause()?;
+    let SavedFinding { rule, message, .. } = root;
+    let observed = saved.violations().find(|finding| !finding.is_from_traces() && *finding != root);
+    let observed = observed.map(|observed| format!("; {}", observed.message)).unwrap_or_default();
+    Some((group_name(system, rule, message), format!("{message}{observed}")))
 }
 
 /// Returns the name of the group for violations of `rule` with this message.
-pub(crate) fn name(system: &str, rule: &str, message: &str) -> String {
-    format!("{system}: {rule}: {}", shape(message))
+pub(crate) fn group_name(system: &str, rule: &str, message: &str) -> String {
+    format!("{system}: {rule}: {}", normalized(message))
 }
 
 /// Names of transaction anomalies, which are the same in every release.
@@ -43,52 +43,54 @@ const ANOMALIES: [&str; 15] = [
 ];
 
 /// Prefixes of a program's own fatal error message, as quoted in a crash finding.
-const LAST_WORDS: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
+const FATAL_PREFIXES: [&str; 4] = ["panic: ", "fatal error: ", "Assertion ", "terminate called"];
 
 /// Returns the part of a group name that survives rewording between releases: the system, the rule,
 /// and the anomaly type or crash location.
-pub(crate) fn identity(group: &str) -> String {
+pub(crate) fn stable_group_id(group: &str) -> String {
     let mut parts = group.splitn(3, ": ");
-    let (Some(system), Some(rule), Some(words)) = (parts.next(), parts.next(), parts.next()) else {
+    let (Some(system), Some(rule), Some(message)) = (parts.next(), parts.next(), parts.next())
+    else {
         return group.to_owned();
     };
-    let mark = match rule {
-        "crash" => place(words),
-        _ => ANOMALIES.into_iter().find(|name| words.contains(name)),
+    let detail = match rule {
+        "crash" => location(message),
+        _ => ANOMALIES.into_iter().find(|name| message.contains(name)),
     };
-    let mark = mark.map(|mark| format!(": {mark}")).unwrap_or_default();
-    format!("{system}: {rule}{mark}")
+    let detail = detail.map(|detail| format!(": {detail}")).unwrap_or_default();
+    format!("{system}: {rule}{detail}")
 }
 
 /// Extracts a crash's source location, or else its fatal message, or else its signal name.
-fn place(words: &str) -> Option<&str> {
-    let mut each = words.split([' ', ',', ';', '(', ')']);
-    let is_place = |word: &&str| word.contains(['/', '.']) && word.contains(':');
-    let place = each.clone().find(is_place).map(|word| word.trim_end_matches(':'));
-    let said = || LAST_WORDS.iter().filter_map(|begin| words.find(begin)).min();
+fn location(message: &str) -> Option<&str> {
+    let mut tokens = message.split([' ', ',', ';', '(', ')']);
+    let is_location = |word: &&str| word.contains(['/', '.']) && word.contains(':');
+    let place = tokens.clone().find(is_location).map(|word| word.trim_end_matches(':'));
+    let fatal = || FATAL_PREFIXES.iter().filter_map(|prefix| message.find(prefix)).min();
     // Python exceptions start with their type, as in `ValueError: …`.
     let raised = || {
-        let name = each.clone().find(|it| it.ends_with("Error:") || it.ends_with("Exception:"))?;
-        words.find(name)
+        let name =
+            tokens.clone().find(|it| it.ends_with("Error:") || it.ends_with("Exception:"))?;
+        message.find(name)
     };
     place
-        .or_else(|| said().or_else(raised).map(|at| &words[at..]))
-        .or_else(|| each.find(|word| word.len() > 3 && word.starts_with("SIG")))
+        .or_else(|| fatal().or_else(raised).map(|at| &message[at..]))
+        .or_else(|| tokens.find(|word| word.len() > 3 && word.starts_with("SIG")))
 }
 
 /// Replaces the numbers and quoted names in `message`, which differ between runs, with
 /// placeholders.
-pub(crate) fn shape(message: &str) -> String {
+pub(crate) fn normalized(message: &str) -> String {
     let mut shape = String::new();
-    let (mut is_quoted, mut is_option, mut is_place) = (false, false, false);
+    let (mut is_quoted, mut is_option, mut is_location) = (false, false, false);
     for (at, char) in message.char_indices() {
         if at == 0 || message[..at].ends_with(' ') {
             // Keep source locations, because crashes at different lines are different failures.
             let word = message[at..].split(' ').next().unwrap_or_default();
-            is_place = word.contains('/') && word.contains(':');
+            is_location = word.contains('/') && word.contains(':');
         }
         match char {
-            _ if is_place => shape.push(char),
+            _ if is_location => shape.push(char),
             '`' if is_option => {
                 (is_quoted, is_option) = (false, false);
                 shape.push('`');
@@ -111,11 +113,11 @@ pub(crate) fn shape(message: &str) -> String {
         }
     }
     let mut is_counted = false;
-    let words = shape.split(' ').map(|word| {
+    let tokens = shape.split(' ').map(|word| {
         let is_noun = std::mem::replace(&mut is_counted, word == "#");
         if is_noun { singular(word) } else { word.into() }
     });
-    words.collect::<Vec<_>>().join(" ")
+    tokens.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns the singular of a noun, so that counts do not split a group. Units such as `ms` are
@@ -137,10 +139,10 @@ mod tests {
     use squall_checker::verdict::Verdict;
 
     use super::*;
-    use crate::results::left::{Around, Event};
+    use crate::results::saved_verdict::{SavedNeighbourhood, SavedTraceEvent};
 
     fn group(rule: &str, message: &str) -> Option<String> {
-        let finding = |rule: &str, verdict, message: &str| Finding {
+        let finding = |rule: &str, verdict, message: &str| SavedFinding {
             rule: rule.into(),
             verdict,
             class: None,
@@ -148,7 +150,7 @@ mod tests {
             evidence: Vec::new(),
             neighbourhood: None,
         };
-        let left = Left {
+        let saved = SavedVerdict {
             verdict: Verdict::Invalid,
             findings: vec![
                 finding("vacuity", Verdict::Vacuous, "nothing"),
@@ -156,11 +158,11 @@ mod tests {
             ],
             broke_ns: None,
         };
-        of("raft", &left).map(|(group, _)| group)
+        classify_failure("raft", &saved).map(|(group, _)| group)
     }
 
     #[test]
-    fn the_place_of_a_panic_tells_two_crashes_apart() {
+    fn panics_at_different_locations_are_different_crashes() {
         let crash = |node: u8, place: &str| {
             let message = format!(
                 "node n{node} ended by itself at 1.{node} s: exit status 101, panicked at {place}"
@@ -172,23 +174,28 @@ mod tests {
     }
 
     #[test]
-    fn the_rule_that_nodes_broke_first_names_what_clients_saw_in_many_ways() {
-        let finding = |rule: &str, message: &str, time_ns: Option<i64>| Finding {
+    fn the_earliest_trace_violation_names_the_group() {
+        let finding = |rule: &str, message: &str, time_ns: Option<i64>| SavedFinding {
             rule: rule.into(),
             verdict: Verdict::Invalid,
             class: None,
             message: message.into(),
             evidence: Vec::new(),
-            neighbourhood: time_ns
-                .map(|time_ns| Around { events: vec![Event { time_ns, breaks: true }] }),
+            neighbourhood: time_ns.map(|time_ns| SavedNeighbourhood {
+                events: vec![SavedTraceEvent { time_ns, breaks: true }],
+            }),
         };
-        let group = |seen: Finding| {
+        let group = |seen: SavedFinding| {
             let traces = [
                 finding("trace T6", "n1 applied another entry 7", Some(9)),
                 finding("trace T4", "n1 and n2 differ at 7", Some(4)),
             ];
             let findings = std::iter::once(seen).chain(traces).collect();
-            of("raft", &Left { verdict: Verdict::Invalid, findings, broke_ns: None }).unwrap()
+            classify_failure(
+                "raft",
+                &SavedVerdict { verdict: Verdict::Invalid, findings, broke_ns: None },
+            )
+            .unwrap()
         };
         let register = group(finding("linearizability", "key `k` is not linearizable", None));
         let list = group(finding("isolation", "si is broken: lost update", None));
@@ -210,10 +217,12 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_stays_the_same_when_a_release_words_it_anew() {
-        let same = |one: &str, other: &str| assert_eq!(identity(one), identity(other));
-        let apart = |one: &str, other: &str| assert_ne!(identity(one), identity(other));
-        let crash = |words: &str| format!("store: crash: {words}");
+    fn a_group_id_survives_rewording() {
+        let same =
+            |one: &str, other: &str| assert_eq!(stable_group_id(one), stable_group_id(other));
+        let apart =
+            |one: &str, other: &str| assert_ne!(stable_group_id(one), stable_group_id(other));
+        let crash = |message: &str| format!("store: crash: {message}");
         same("raft: trace T8: n# committed entry #", "raft: trace T8: two leaders committed at #");
         apart("raft: trace T8: n# committed entry #", "raft: trace T9: n# committed entry #");
         apart("raft: trace T8: n# committed", "etcd: trace T8: n# committed");
@@ -229,17 +238,20 @@ mod tests {
         let killed = "node n# ended by itself at # s: signal: # (SIGSEGV)";
         same(&crash(killed), &crash("n# was ended by SIGSEGV"));
         apart(&crash(killed), &crash("n# was ended by SIGABRT"));
-        assert_eq!(identity("0123456789abcdef"), "0123456789abcdef");
+        assert_eq!(stable_group_id("0123456789abcdef"), "0123456789abcdef");
     }
 
     #[test]
     fn the_names_of_options_stay_in_a_message() {
-        let said = "2 operations after `k1`, but 50 are needed; use a longer `--time`";
-        assert_eq!(shape(said), "# operation after …, but # are needed; use a longer `--time`");
+        let message = "2 operations after `k1`, but 50 are needed; use a longer `--time`";
+        assert_eq!(
+            normalized(message),
+            "# operation after …, but # are needed; use a longer `--time`"
+        );
     }
 
     #[test]
-    fn one_and_many_are_the_same_failure() {
+    fn singular_and_plural_messages_share_a_group() {
         let answered = |replies: &str| {
             group("trace K5", &format!("a get of key `k` was answered after {replies}, with R=2"))
         };

@@ -3,32 +3,32 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::elsewhere::history_in;
-use super::{LATEST, ResultsError, RunFolder};
+use super::external::find_history;
+use super::{LATEST, ResultsError, RunDirectory};
 
 /// An input of `squall check`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Input {
+pub enum CheckInput {
     /// A run directory, including the nodes' traces.
-    Folder(RunFolder),
+    Folder(RunDirectory),
     /// A lone history file. No results are written beside it, and trace rules cannot be checked.
     File(PathBuf),
 }
 
-impl Input {
+impl CheckInput {
     /// Returns the path of the history to check.
     pub fn history(&self) -> PathBuf {
         match self {
-            Input::Folder(folder) => folder.history(),
-            Input::File(path) => path.clone(),
+            CheckInput::Folder(run_dir) => run_dir.history(),
+            CheckInput::File(path) => path.clone(),
         }
     }
 
     /// Returns the run directory, or `None` for a lone history file.
-    pub fn folder(&self) -> Option<&RunFolder> {
+    pub fn run_dir(&self) -> Option<&RunDirectory> {
         match self {
-            Input::Folder(folder) => Some(folder),
-            Input::File(_) => None,
+            CheckInput::Folder(run_dir) => Some(run_dir),
+            CheckInput::File(_) => None,
         }
     }
 }
@@ -41,35 +41,35 @@ pub const STANDARD_INPUT: &str = "-";
 ///
 /// # Errors
 /// [`ResultsError::NotFound`] and [`ResultsError::NotARun`].
-pub fn open(named: &Path, out_dir: &Path) -> Result<Input, ResultsError> {
-    if named == Path::new(STANDARD_INPUT) {
-        return Ok(Input::File(named.to_path_buf()));
+pub fn open(input: &Path, out_dir: &Path) -> Result<CheckInput, ResultsError> {
+    if input == Path::new(STANDARD_INPUT) {
+        return Ok(CheckInput::File(input.to_path_buf()));
     }
-    let in_out_dir = out_dir.join(named);
+    let in_out_dir = out_dir.join(input);
     // Look for `latest` in the results directory first: a file of that name in the working
     // directory is unlikely to be meant.
-    let candidates = if named == Path::new(LATEST) {
-        [in_out_dir.as_path(), named]
+    let candidates = if input == Path::new(LATEST) {
+        [in_out_dir.as_path(), input]
     } else {
-        [named, in_out_dir.as_path()]
+        [input, in_out_dir.as_path()]
     };
     let Some(found) = candidates.into_iter().find(|path| path.exists()) else {
         return Err(ResultsError::NotFound {
-            path: named.to_path_buf(),
+            path: input.to_path_buf(),
             out_dir: out_dir.to_path_buf(),
         });
     };
     if !found.is_dir() {
-        return Ok(Input::File(found.to_path_buf()));
+        return Ok(CheckInput::File(found.to_path_buf()));
     }
-    let folder = RunFolder { root: resolve_latest(found) };
-    if !folder.history().is_file() {
-        if let Some(history) = history_in(found) {
-            return Ok(Input::File(history));
+    let run_dir = RunDirectory { root: resolve_latest(found) };
+    if !run_dir.history().is_file() {
+        if let Some(history) = find_history(found) {
+            return Ok(CheckInput::File(history));
         }
         return Err(ResultsError::NotARun { path: found.to_path_buf() });
     }
-    Ok(Input::Folder(folder))
+    Ok(CheckInput::Folder(run_dir))
 }
 
 /// Resolves a `latest` link, so that a run that starts meanwhile cannot change the input. Other

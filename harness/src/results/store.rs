@@ -7,15 +7,15 @@ use std::path::Path;
 use squall_checker::history::History;
 use squall_checker::history::binary::write_binary;
 
-use super::{ResultsError, RunFolder};
-use crate::results::{Page, Picture};
+use super::{ResultsError, RunDirectory};
+use crate::results::{DiagramFiles, RenderedReport};
 
 /// Buffer size for writing the binary history.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// The contents of the check result files, as [`crate::report`] renders them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JudgementFiles {
+pub struct CheckResultFiles {
     /// Contents of `verdict.json`.
     pub verdict: String,
     /// Contents of `report.txt`.
@@ -23,42 +23,50 @@ pub struct JudgementFiles {
     /// Contents of `witness.txt` and `witness.jsonl`, if there is a counterexample.
     pub witness: Option<(String, String)>,
     /// Contents of `witness.svg` and `witness.html`, if there is a counterexample diagram.
-    pub picture: Option<Picture>,
+    pub picture: Option<DiagramFiles>,
     /// Contents of `spacetime.svg` and `spacetime.html`, if a trace rule is violated.
-    pub spacetime: Option<Picture>,
+    pub spacetime: Option<DiagramFiles>,
 }
 
-impl RunFolder {
+impl RunDirectory {
     /// Writes the check result files atomically, and removes stale ones from an earlier check.
     ///
     /// # Errors
     /// [`ResultsError::NotWritable`] for a read-only directory; `squall check` reports it and
     /// continues.
-    pub fn write_judgement(&self, files: &JudgementFiles) -> Result<(), ResultsError> {
+    pub fn write_check_result(&self, files: &CheckResultFiles) -> Result<(), ResultsError> {
         match &files.witness {
             Some((text, history)) => {
-                replace(&self.witness_text(), text)?;
-                replace(&self.witness_history(), history)?;
+                write_atomically(&self.witness_text(), text)?;
+                write_atomically(&self.witness_history(), history)?;
             }
             None => {
-                remove(&self.witness_text())?;
-                remove(&self.witness_history())?;
+                remove_if_exists(&self.witness_text())?;
+                remove_if_exists(&self.witness_history())?;
             }
         }
-        keep_picture(&self.witness_picture(), &self.witness_page(), files.picture.as_ref())?;
-        keep_picture(&self.spacetime_picture(), &self.spacetime_page(), files.spacetime.as_ref())?;
-        replace(&self.report(), &files.report)?;
+        write_or_remove_diagram(
+            &self.witness_picture(),
+            &self.witness_page(),
+            files.picture.as_ref(),
+        )?;
+        write_or_remove_diagram(
+            &self.spacetime_picture(),
+            &self.spacetime_page(),
+            files.spacetime.as_ref(),
+        )?;
+        write_atomically(&self.report(), &files.report)?;
         // Write the verdict last, so that a reader who sees it also finds the witness.
-        replace(&self.verdict(), &files.verdict)
+        write_atomically(&self.verdict(), &files.verdict)
     }
 
     /// Writes `report.html` and `report.json`.
     ///
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
-    pub fn write_page(&self, page: &Page) -> Result<(), ResultsError> {
-        replace(&self.report_data(), &page.json)?;
-        replace(&self.report_page(), &page.html)
+    pub fn write_page(&self, page: &RenderedReport) -> Result<(), ResultsError> {
+        write_atomically(&self.report_data(), &page.json)?;
+        write_atomically(&self.report_page(), &page.html)
     }
 
     /// Writes the binary form of the history atomically.
@@ -66,7 +74,7 @@ impl RunFolder {
     /// # Errors
     /// As for [`RunDirectory::write_check_result`].
     pub fn write_binary_history(&self, history: &History) -> Result<(), ResultsError> {
-        replace_by(&self.binary_history(), |file| {
+        write_atomically_with(&self.binary_history(), |file| {
             let mut out = BufWriter::with_capacity(WRITE_BYTES, file);
             write_binary(history, &mut out)?;
             out.flush()
@@ -75,35 +83,43 @@ impl RunFolder {
 }
 
 /// Writes a diagram's two files, or removes stale ones if there is no diagram.
-fn keep_picture(svg: &Path, html: &Path, picture: Option<&Picture>) -> Result<(), ResultsError> {
-    match picture {
-        Some(picture) => {
-            replace(svg, &picture.svg)?;
-            replace(html, &picture.html)
+fn write_or_remove_diagram(
+    svg: &Path,
+    html: &Path,
+    diagram: Option<&DiagramFiles>,
+) -> Result<(), ResultsError> {
+    match diagram {
+        Some(diagram) => {
+            write_atomically(svg, &diagram.svg)?;
+            write_atomically(html, &diagram.html)
         }
         None => {
-            remove(svg)?;
-            remove(html)
+            remove_if_exists(svg)?;
+            remove_if_exists(html)
         }
     }
 }
 
-pub(super) fn replace(path: &Path, text: &str) -> Result<(), ResultsError> {
-    replace_by(path, |mut file| file.write_all(text.as_bytes()))
+pub(super) fn write_atomically(path: &Path, text: &str) -> Result<(), ResultsError> {
+    write_atomically_with(path, |mut file| file.write_all(text.as_bytes()))
 }
 
 /// Writes a temporary file and renames it to `path`, so that readers never see a partial file.
-fn replace_by(path: &Path, write: impl FnOnce(File) -> io::Result<()>) -> Result<(), ResultsError> {
-    let beside = path.with_extension("new");
-    let written = File::create(&beside).and_then(write).and_then(|()| fs::rename(&beside, path));
+fn write_atomically_with(
+    path: &Path,
+    write: impl FnOnce(File) -> io::Result<()>,
+) -> Result<(), ResultsError> {
+    let temp_path = path.with_extension("new");
+    let written =
+        File::create(&temp_path).and_then(write).and_then(|()| fs::rename(&temp_path, path));
     written.map_err(|cause| {
         // Best effort: only the original error matters.
-        let _ = fs::remove_file(&beside);
+        let _ = fs::remove_file(&temp_path);
         ResultsError::new(path, cause)
     })
 }
 
-fn remove(path: &Path) -> Result<(), ResultsError> {
+fn remove_if_exists(path: &Path) -> Result<(), ResultsError> {
     match fs::remove_file(path) {
         Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
             Err(ResultsError::new(path, cause))

@@ -1,7 +1,7 @@
 //! Tests of creating, naming, opening and updating run directories.
 
 use super::*;
-use crate::results::Picture;
+use crate::results::DiagramFiles;
 
 fn noon() -> DateTime<Utc> {
     "2026-02-14T12:00:00Z".parse().unwrap()
@@ -11,26 +11,31 @@ fn noon() -> DateTime<Utc> {
 fn names_a_run_by_time_system_and_seed_and_points_latest_at_the_newest() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("deep/results");
-    let first = RunFolder::create_at(&out, "quorum", 7, noon()).unwrap();
+    let first = RunDirectory::create_at(&out, "quorum", 7, noon()).unwrap();
     assert_eq!(first.name(), "20260214T120000Z-quorum-seed7");
-    let second = RunFolder::create_at(&out, "quorum", 7, noon()).unwrap();
+    let second = RunDirectory::create_at(&out, "quorum", 7, noon()).unwrap();
     assert_eq!(second.name(), "20260214T120000Z-quorum-seed7-2");
-    assert_eq!((first.typed(), second.typed()), (first.root().into(), second.root().into()));
-    let latest = RunFolder::at(out.join(LATEST));
-    assert_eq!(latest.typed(), second.root(), "`latest` is another run tomorrow");
-    assert_eq!(latest.as_typed(&latest.witness_text()), second.witness_text());
+    assert_eq!(
+        (first.display_path(), second.display_path()),
+        (first.root().into(), second.root().into())
+    );
+    let latest = RunDirectory::from_path(out.join(LATEST));
+    assert_eq!(latest.display_path(), second.root(), "`latest` is another run tomorrow");
+    assert_eq!(latest.display_path_of(&latest.witness_text()), second.witness_text());
     let entries: Vec<_> =
         fs::read_dir(&out).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(entries.len(), 3, "two runs and `latest`, nothing in between: {entries:?}");
 }
 
 #[test]
-fn never_gives_one_folder_to_two_runs_that_start_together() {
+fn concurrent_runs_get_distinct_directories() {
     let dir = tempfile::tempdir().unwrap();
     let names: Vec<String> = std::thread::scope(|scope| {
         let started: Vec<_> = (0..16)
             .map(|_| {
-                scope.spawn(|| RunFolder::create_at(dir.path(), "etcd", 1, noon()).unwrap().name())
+                scope.spawn(|| {
+                    RunDirectory::create_at(dir.path(), "etcd", 1, noon()).unwrap().name()
+                })
             })
             .collect();
         started.into_iter().map(|thread| thread.join().unwrap()).collect()
@@ -47,52 +52,52 @@ fn never_gives_one_folder_to_two_runs_that_start_together() {
 #[test]
 fn a_run_that_never_began_leaves_latest_at_the_run_before() {
     let dir = tempfile::tempdir().unwrap();
-    let first = RunFolder::create(dir.path(), "quorum", 1).unwrap();
+    let first = RunDirectory::create(dir.path(), "quorum", 1).unwrap();
     first.discard();
     assert!(fs::symlink_metadata(dir.path().join("latest")).is_err(), "there is no run");
-    let before = RunFolder::create(dir.path(), "quorum", 2).unwrap();
+    let before = RunDirectory::create(dir.path(), "quorum", 2).unwrap();
     fs::write(before.plan(), "{}").unwrap();
-    RunFolder::create(dir.path(), "raft", 3).unwrap().discard();
-    assert_eq!(RunFolder::at(dir.path().join(LATEST)).typed(), before.root());
+    RunDirectory::create(dir.path(), "raft", 3).unwrap().discard();
+    assert_eq!(RunDirectory::from_path(dir.path().join(LATEST)).display_path(), before.root());
 }
 
 #[test]
-fn keeps_a_folder_named_latest_that_somebody_else_made() {
+fn keeps_an_existing_directory_named_latest() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir_all(dir.path().join("latest/precious")).unwrap();
-    let run = RunFolder::create_at(dir.path(), "quorum", 7, noon()).unwrap();
+    let run = RunDirectory::create_at(dir.path(), "quorum", 7, noon()).unwrap();
     assert!(dir.path().join("latest/precious").is_dir());
-    assert_eq!(run.typed(), run.root());
+    assert_eq!(run.display_path(), run.root());
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no intermediate link is left");
 }
 
 #[test]
-fn makes_no_path_out_of_a_name() {
+fn sanitises_names_that_look_like_paths() {
     for (hostile, expected) in [
         ("../../etc", "_..-..-etc"),
         ("", "_"),
         ("a/b\n\u{1b}[31m", "a-b--[31m".replace('[', "-").as_str()),
     ] {
-        assert_eq!(safe_name(hostile), expected);
+        assert_eq!(sanitize_file_name(hostile), expected);
     }
-    assert_eq!(RunFolder::at("/r").node("..").data(), Path::new("/r/nodes/_../data"));
+    assert_eq!(RunDirectory::from_path("/r").node("..").data(), Path::new("/r/nodes/_../data"));
 }
 
 #[test]
-fn a_place_that_cannot_hold_results_is_a_usage_error_with_a_hint() {
+fn an_unusable_results_directory_is_a_usage_error_with_a_hint() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("results");
     fs::write(&file, "").unwrap();
-    for place in [
+    for path in [
         file.as_path(),
         &file.join("below"),
         Path::new("/proc/nope"),
         &dir.path().join("x".repeat(300)),
     ] {
-        let error = RunFolder::create_at(place, "quorum", 7, noon()).unwrap_err();
+        let error = RunDirectory::create_at(path, "quorum", 7, noon()).unwrap_err();
         assert!(error.is_usage(), "{error:?}");
     }
-    let error = RunFolder::create_at(&file, "quorum", 7, noon()).unwrap_err();
+    let error = RunDirectory::create_at(&file, "quorum", 7, noon()).unwrap_err();
     assert!(error.to_string().contains("results"), "{error}");
     assert!(error.hint().contains("--out DIR"));
 }
@@ -106,7 +111,7 @@ fn a_full_disk_is_not_the_users_fault() {
 #[test]
 fn opens_a_run_by_path_by_name_and_as_latest_and_a_bare_file() {
     let dir = tempfile::tempdir().unwrap();
-    let run = RunFolder::create_at(dir.path(), "quorum", 7, noon()).unwrap();
+    let run = RunDirectory::create_at(dir.path(), "quorum", 7, noon()).unwrap();
     let error = open(Path::new("latest"), dir.path()).unwrap_err();
     assert!(
         matches!(error, ResultsError::NotARun { .. }),
@@ -117,10 +122,10 @@ fn opens_a_run_by_path_by_name_and_as_latest_and_a_bare_file() {
         [Path::new("latest"), run.root(), Path::new(&run.name()), &dir.path().join("latest")]
     {
         let input = open(named, dir.path()).unwrap();
-        assert_eq!(input, Input::Folder(run.clone()), "{named:?}");
+        assert_eq!(input, CheckInput::Folder(run.clone()), "{named:?}");
         assert_eq!(input.history(), run.history());
     }
-    assert_eq!(open(&run.history(), dir.path()).unwrap(), Input::File(run.history()));
+    assert_eq!(open(&run.history(), dir.path()).unwrap(), CheckInput::File(run.history()));
     let error = open(Path::new("nosuch"), dir.path()).unwrap_err();
     assert!(
         error.is_usage() && error.hint().contains(&dir.path().display().to_string()),
@@ -129,17 +134,17 @@ fn opens_a_run_by_path_by_name_and_as_latest_and_a_bare_file() {
 }
 
 #[test]
-fn removes_the_witness_of_an_earlier_judgement() {
+fn removes_the_witness_of_an_earlier_check() {
     let dir = tempfile::tempdir().unwrap();
-    let run = RunFolder::create_at(dir.path(), "quorum", 7, noon()).unwrap();
-    let mut files = JudgementFiles {
+    let run = RunDirectory::create_at(dir.path(), "quorum", 7, noon()).unwrap();
+    let mut files = CheckResultFiles {
         verdict: "1\n".into(),
         report: "r\n".into(),
         witness: Some(("w\n".into(), "{}\n".into())),
-        picture: Some(Picture { svg: "s\n".into(), html: "h\n".into() }),
-        spacetime: Some(Picture { svg: "m\n".into(), html: "p\n".into() }),
+        picture: Some(DiagramFiles { svg: "s\n".into(), html: "h\n".into() }),
+        spacetime: Some(DiagramFiles { svg: "m\n".into(), html: "p\n".into() }),
     };
-    run.write_judgement(&files).unwrap();
+    run.write_check_result(&files).unwrap();
     assert_eq!(fs::read_to_string(run.witness_text()).unwrap(), "w\n");
     assert_eq!(fs::read_to_string(run.witness_history()).unwrap(), "{}\n");
     assert_eq!(fs::read_to_string(run.witness_picture()).unwrap(), "s\n");
@@ -150,7 +155,7 @@ fn removes_the_witness_of_an_earlier_judgement() {
     files.spacetime = None;
     files.picture = None;
     files.verdict = "2\n".into();
-    run.write_judgement(&files).unwrap();
+    run.write_check_result(&files).unwrap();
     assert!(!run.witness_text().exists() && !run.witness_history().exists());
     assert!(!run.witness_picture().exists() && !run.witness_page().exists());
     assert!(!run.spacetime_picture().exists() && !run.spacetime_page().exists());

@@ -1,13 +1,16 @@
-//! Wraps a store client so that each attempt goes to the node that [`NodeChoice`] selects.
+//! Wraps a store client so that each attempt goes to the node that [`NodeSelector`] selects.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_workloads::{BoxFuture, Ended, ErrorNote, Micro, Outcome, Request, Stamp, StoreClient};
+use squall_workloads::{
+    BoxFuture, ClientMicroOp, ClientOutcome, IdempotencyKey, OperationError, RequestResult,
+    StoreClient, StoreRequest,
+};
 use tokio::time::Instant;
 
-use crate::client::{Goal, NodeChoice};
-use crate::run::faults::activity::Activity;
+use crate::client::{NextNode, NodeSelector};
+use crate::run::faults::activity::ClientActivity;
 use crate::systems::{Member, System};
 
 /// Node name recorded for operations sent through the load balancer, whose real node is unknown.
@@ -20,11 +23,11 @@ pub(super) struct BoundClient {
     /// redirected.
     nodes: Arc<[Member]>,
     number: u32,
-    activity: Arc<Activity>,
-    choice: NodeChoice,
+    activity: Arc<ClientActivity>,
+    choice: NodeSelector,
     current: Box<dyn StoreClient>,
     /// Stamp of the current operation, and the start time of its first attempt.
-    operation: (Stamp, Instant),
+    operation: (IdempotencyKey, Instant),
 }
 
 impl BoundClient {
@@ -32,27 +35,27 @@ impl BoundClient {
     pub(super) fn new(
         system: Arc<dyn System>,
         nodes: Arc<[Member]>,
-        (number, choice): (u32, NodeChoice),
-        activity: Arc<Activity>,
+        (number, choice): (u32, NodeSelector),
+        activity: Arc<ClientActivity>,
     ) -> BoundClient {
-        let current = system.client(&nodes[choice.at()], &format!("c{number}"));
-        let operation = (Stamp(0), Instant::now());
+        let current = system.client(&nodes[choice.current_node()], &format!("c{number}"));
+        let operation = (IdempotencyKey(0), Instant::now());
         BoundClient { system, nodes, number, activity, choice, current, operation }
     }
 
     /// Reconnects to the node for the next attempt, if it differs from the current one.
-    async fn move_on(&mut self) {
-        let place_of = |name: &str| self.nodes.iter().position(|member| member.id == name);
-        let next = match self.choice.next(place_of) {
+    async fn select_node(&mut self) {
+        let index_of = |name: &str| self.nodes.iter().position(|member| member.id == name);
+        let next = match self.choice.next_node(index_of) {
             None => return,
-            Some(Goal::Node(place)) => place,
-            Some(Goal::LeaderOr(place)) => {
-                find_leader(&*self.system, &self.nodes).await.unwrap_or(place)
+            Some(NextNode::Node(index)) => index,
+            Some(NextNode::LeaderOr(index)) => {
+                find_leader(&*self.system, &self.nodes).await.unwrap_or(index)
             }
         };
         // Behind a load balancer, reconnect anyway: a new connection may reach a different node.
-        if next != self.choice.at() || self.nodes[next].id == BALANCER {
-            self.choice.go_to(next);
+        if next != self.choice.current_node() || self.nodes[next].id == BALANCER {
+            self.choice.switch_to(next);
             let name = format!("c{}", self.number);
             self.current = self.system.client(&self.nodes[next], &name);
         }
@@ -69,44 +72,50 @@ async fn find_leader(system: &dyn System, members: &[Member]) -> Option<usize> {
 }
 
 /// Returns whether the checker counts `request` as a write. A dequeue counts as a read.
-fn is_write(request: &Request) -> bool {
-    let takes_out = |step: &Micro| matches!(step, Micro::Dequeue { .. } | Micro::Drain { .. });
+fn is_write(request: &StoreRequest) -> bool {
+    let is_dequeue = |step: &ClientMicroOp| {
+        matches!(step, ClientMicroOp::Dequeue { .. } | ClientMicroOp::Drain { .. })
+    };
     match request {
-        Request::Transaction(steps) if steps.micros().iter().any(takes_out) => false,
-        request => !request.changes_nothing(),
+        StoreRequest::Transaction(steps) if steps.micro_ops().iter().any(is_dequeue) => false,
+        request => !request.is_read_only(),
     }
 }
 
 impl StoreClient for BoundClient {
     fn prepare<'a>(
         &'a mut self,
-        request: &'a Request,
-        stamp: Stamp,
+        request: &'a StoreRequest,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
             if let Some(key) = request.key() {
-                self.activity.begin(self.number, key);
+                self.activity.set_current_key(self.number, key);
             }
             if stamp != self.operation.0 {
                 self.operation = (stamp, Instant::now());
             }
-            self.move_on().await;
+            self.select_node().await;
             let prepared = self.current.prepare(request, stamp, deadline).await;
             if let Err(note) = &prepared {
-                self.choice.after(&Outcome::Failed(note.clone()), false);
+                self.choice.record_outcome(&ClientOutcome::Failed(note.clone()), false);
             }
             prepared
         })
     }
 
-    fn perform<'a>(&'a mut self, request: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
             let ended = self.current.perform(request, deadline).await;
-            self.choice.after(&ended.0, true);
-            self.activity.complete(&ended.0);
+            self.choice.record_outcome(&ended.0, true);
+            self.activity.record_completion(&ended.0);
             if is_write(request) {
-                self.activity.complete_write(self.operation.1, &ended.0);
+                self.activity.record_write(self.operation.1, &ended.0);
             }
             ended
         })
@@ -117,7 +126,7 @@ impl StoreClient for BoundClient {
     }
 
     fn abandon(&mut self) {
-        self.choice.after_silence();
+        self.choice.record_timeout();
         self.current.abandon();
     }
 }

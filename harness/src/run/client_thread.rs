@@ -12,15 +12,15 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::tasks::Work;
+use crate::tasks::BoxedTask;
 
 /// A thread that runs client tasks. Dropping it cancels the tasks that are still running.
 ///
 /// Start it from within the clients' network namespace: a thread inherits its parent's namespace,
 /// and sockets belong to the namespace of the thread that creates them.
 pub struct ClientThread {
-    clients: Handle,
-    end: Option<oneshot::Sender<()>>,
+    runtime: Handle,
+    shutdown: Option<oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
@@ -37,7 +37,7 @@ impl ClientThread {
             // Runs until the sender is dropped.
             let _ = runtime.block_on(ended);
         })?;
-        Ok(ClientThread { clients, end: Some(end), thread: Some(thread) })
+        Ok(ClientThread { runtime: clients, shutdown: Some(end), thread: Some(thread) })
     }
 
     /// Spawns `client` on this thread. The handle can be awaited from any runtime.
@@ -45,14 +45,14 @@ impl ClientThread {
         &self,
         client: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        let client: Work<T> = Box::pin(client);
-        self.clients.spawn(client)
+        let client: BoxedTask<T> = Box::pin(client);
+        self.runtime.spawn(client)
     }
 }
 
 impl Drop for ClientThread {
     fn drop(&mut self) {
-        drop(self.end.take());
+        drop(self.shutdown.take());
         if let Some(thread) = self.thread.take() {
             // A client's panic has already been reported through its own join handle.
             let _ = thread.join();

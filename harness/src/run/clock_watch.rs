@@ -4,24 +4,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::history::mark::Finding;
-use squall_nemeses::clock::{Past, count_past};
+use squall_checker::history::mark::HarnessFinding;
+use squall_nemeses::clock::{ClockBypasses, count_bypasses};
 
-use crate::run::cluster::Cluster;
+use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 use crate::systems::Member;
 use crate::tasks;
 
 /// How long each node's system calls are traced: enough for dozens of status replies and some
 /// heartbeats.
-const WINDOW: Duration = Duration::from_millis(100);
+const TRACE_WINDOW: Duration = Duration::from_millis(100);
 
 /// Tests all nodes concurrently, if the run has adjustable clocks, and records the findings.
-pub(super) async fn watch(cluster: &Arc<Cluster>, history: &RecorderHandle) {
+pub(super) async fn check_clock_redirects(cluster: &Arc<NodeCluster>, history: &RecorderHandle) {
     let watches: Vec<_> = cluster
         .members()
         .iter()
-        .map(|member| tasks::spawn(watch_node(Arc::clone(cluster), member.clone())))
+        .map(|member| tasks::spawn(check_node_redirect(Arc::clone(cluster), member.clone())))
         .collect();
     for watch in watches {
         if let Ok(Some(finding)) = watch.await {
@@ -30,11 +30,12 @@ pub(super) async fn watch(cluster: &Arc<Cluster>, history: &RecorderHandle) {
     }
 }
 
-async fn watch_node(cluster: Arc<Cluster>, member: Member) -> Option<Finding> {
+async fn check_node_redirect(cluster: Arc<NodeCluster>, member: Member) -> Option<HarnessFinding> {
     let clocks = cluster.clocks()?;
     let init_pid = cluster.target(&member.id).init_pid?;
     let page = clocks.path(&member.id);
-    let mut counting = tokio::task::spawn_blocking(move || count_past(init_pid, &page, WINDOW));
+    let mut counting =
+        tokio::task::spawn_blocking(move || count_bypasses(init_pid, &page, TRACE_WINDOW));
     let counted = loop {
         tokio::select! {
             counted = &mut counting => break counted,
@@ -42,19 +43,19 @@ async fn watch_node(cluster: Arc<Cluster>, member: Member) -> Option<Finding> {
             _ = cluster.system().status(&member) => {}
         }
     };
-    let (past, reason) = match counted {
-        Ok(Ok(past)) => (past, None),
-        Ok(Err(error)) => (Past::default(), Some(error.to_string())),
-        Err(panic) => (Past::default(), Some(panic.to_string())),
+    let (bypass, reason) = match counted {
+        Ok(Ok(bypass)) => (bypass, None),
+        Ok(Err(error)) => (ClockBypasses::default(), Some(error.to_string())),
+        Err(panic) => (ClockBypasses::default(), Some(panic.to_string())),
     };
-    clocks.watched(&member.id, past.clone());
-    Some(Finding::ClockWatch {
+    clocks.record_bypasses(&member.id, bypass.clone());
+    Some(HarnessFinding::ClockWatch {
         monotonic_offset_s: clocks.monotonic_offset_s(&member.id),
         node: member.id,
-        n_past: past.n_reads,
-        n_calls: past.n_calls,
-        n_unreached: past.n_unreached,
-        program: past.program,
+        n_past: bypass.n_reads,
+        n_calls: bypass.n_calls,
+        n_unreached: bypass.n_unreached,
+        program: bypass.program,
         reason,
     })
 }

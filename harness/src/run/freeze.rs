@@ -8,20 +8,20 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use squall_checker::history::mark::Finding;
+use squall_checker::history::mark::HarnessFinding;
 use squall_checker::sorting::LightSort as _;
 use squall_nemeses::process;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use crate::results::RunFolder;
-use crate::run::cluster::Cluster;
+use crate::results::RunDirectory;
+use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
 
 /// Timeout for the concurrent status queries. A paused or partitioned node never responds.
-const STATUS_BOUND: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for a node's processes to show as stopped, as for the pause fault.
-const STOP_BOUND: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A frozen node, as reported by the sandboxed process to its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub struct FrozenNode {
 
 /// The message that the sandboxed process sends to its parent once all nodes are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct FrozenCluster {
     /// Description of the violation.
     pub why: String,
     /// The nodes that were running and have been frozen.
@@ -44,20 +44,20 @@ pub struct Held {
 }
 
 /// Writes each node's status, or the reason it did not respond, to its `status.json`.
-pub(super) async fn save_statuses(cluster: &Arc<Cluster>, folder: &RunFolder) {
-    let mut asking = JoinSet::new();
+pub(super) async fn save_statuses(cluster: &Arc<NodeCluster>, run_dir: &RunDirectory) {
+    let mut queries = JoinSet::new();
     for member in cluster.nodes() {
         let (cluster, member) = (Arc::clone(cluster), member.clone());
-        let path = folder.node(&member.id).status();
-        asking.spawn(async move {
-            let said = tokio::time::timeout(STATUS_BOUND, cluster.system().status(&member)).await;
-            let status = match said {
+        let path = run_dir.node(&member.id).status();
+        queries.spawn(async move {
+            let response = tokio::time::timeout(STATUS_TIMEOUT, cluster.system().status(&member)).await;
+            let status = match response {
                 Ok(Ok(status)) => json!({
                     "answered": true, "ready": status.ready, "said": status.said,
                     "incarnation": status.incarnation, "figures": status.figures,
                 }),
                 Ok(Err(error)) => json!({"answered": false, "reason": format!("{error:#}")}),
-                Err(_) => json!({"answered": false, "reason": format!("no response within {} ms", STATUS_BOUND.as_millis())}),
+                Err(_) => json!({"answered": false, "reason": format!("no response within {} ms", STATUS_TIMEOUT.as_millis())}),
             };
             let target = cluster.target(&member.id);
             let status = json!({
@@ -67,7 +67,7 @@ pub(super) async fn save_statuses(cluster: &Arc<Cluster>, folder: &RunFolder) {
             std::fs::write(&path, format!("{status:#}\n"))
         });
     }
-    while let Some(written) = asking.join_next().await {
+    while let Some(written) = queries.join_next().await {
         if let Ok(Err(error)) = written {
             warn!(%error, "cannot save the status of a node");
         }
@@ -77,7 +77,7 @@ pub(super) async fn save_statuses(cluster: &Arc<Cluster>, folder: &RunFolder) {
 /// Stops all running nodes concurrently and records the evidence. The caller must ensure that no
 /// fault resumes them.
 pub(super) async fn freeze_all(
-    cluster: &Arc<Cluster>,
+    cluster: &Arc<NodeCluster>,
     history: &RecorderHandle,
 ) -> Vec<FrozenNode> {
     let mut stopping = JoinSet::new();
@@ -85,7 +85,7 @@ pub(super) async fn freeze_all(
         let node = member.id.clone();
         let Some(init_pid) = cluster.target(&node).init_pid else { continue };
         stopping.spawn_blocking(move || {
-            (FrozenNode { node, init_pid }, process::pause(init_pid, STOP_BOUND))
+            (FrozenNode { node, init_pid }, process::pause(init_pid, STOP_TIMEOUT))
         });
     }
     let mut frozen = Vec::new();
@@ -93,7 +93,7 @@ pub(super) async fn freeze_all(
         let Ok((node, paused)) = stopped else { continue };
         match paused {
             Ok(paused) => {
-                history.finding(Finding::Frozen {
+                history.finding(HarnessFinding::Frozen {
                     node: node.node.clone(),
                     ok: paused.ok,
                     init_pid: node.init_pid,
@@ -108,3 +108,7 @@ pub(super) async fn freeze_all(
     frozen.light_sort_by(|one, other| one.node.cmp(&other.node));
     frozen
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::FrozenCluster as Held;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use squall_checker::judge::account::{LEADER_CLAIM, LEADER_WATCH};
+use squall_checker::check::evidence::{LEADER_CLAIM, LEADER_WATCH};
 use squall_nemeses::Capability;
 use tokio::task::JoinSet;
 
@@ -13,7 +13,7 @@ use crate::plan::Plan;
 use crate::systems::{Member, System};
 
 /// Interval between leader polls of a node. A shorter term of leadership can go unnoticed.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Polls every node for leadership until dropped.
 pub(super) struct LeaderWatch {
@@ -33,9 +33,10 @@ impl LeaderWatch {
             return None;
         }
         let settings = plan.system.settings();
-        let takes_over_ms = settings.rhythm().map(|it| it.takes_over_ms).filter(|ms| *ms > 0);
-        let watch = json!({ "takes_over_ms": takes_over_ms, "described": settings.is_described() });
-        history.tell(LEADER_WATCH.into(), watch);
+        let takes_over_ms = settings.recovery_times().map(|it| it.failover_ms).filter(|ms| *ms > 0);
+        let watch =
+            json!({ "takes_over_ms": takes_over_ms, "described": settings.is_cluster_file() });
+        history.record_info(LEADER_WATCH.into(), watch);
         let mut tasks = JoinSet::new();
         for node in nodes {
             let (system, is_running) = (Arc::clone(system), is_running.clone());
@@ -55,8 +56,8 @@ async fn watch_node(
     loop {
         let leads = is_running(&node.id) && matches!(system.is_leader(&node).await, Ok(Some(true)));
         if recorded.replace(leads) != Some(leads) {
-            history.tell(LEADER_CLAIM.into(), json!({ "node": node.id, "leads": leads }));
+            history.record_info(LEADER_CLAIM.into(), json!({ "node": node.id, "leads": leads }));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 /// The reason for stopping a run early.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(super) enum RunStopReason {
     /// The parent process received Ctrl-C or SIGTERM.
     Interrupted,
     /// The online checker found the described violation.
@@ -20,50 +20,50 @@ pub(super) enum Stop {
 
 /// Broadcasts a stop request to all parts of a run. Only the first reason is kept.
 #[derive(Debug, Clone)]
-pub(super) struct StopSwitch {
-    why: watch::Sender<Option<Stop>>,
+pub(super) struct StopSignal {
+    reason: watch::Sender<Option<RunStopReason>>,
     /// Whether the parent process requested a stop, even if another reason came first.
-    asked: watch::Sender<bool>,
+    interrupted: watch::Sender<bool>,
 }
 
-impl StopSwitch {
-    pub(super) fn new() -> StopSwitch {
-        StopSwitch { why: watch::Sender::new(None), asked: watch::Sender::new(false) }
+impl StopSignal {
+    pub(super) fn new() -> StopSignal {
+        StopSignal { reason: watch::Sender::new(None), interrupted: watch::Sender::new(false) }
     }
 
     /// Requests a stop, unless one has already been requested.
-    pub(super) fn stop(&self, why: Stop) {
-        self.why.send_if_modified(|current| {
+    pub(super) fn stop(&self, reason: RunStopReason) {
+        self.reason.send_if_modified(|current| {
             let first = current.is_none();
             if first {
-                *current = Some(why);
+                *current = Some(reason);
             }
             first
         });
     }
 
     /// Returns the stop reason, or `None` if no stop has been requested.
-    pub(super) fn reason(&self) -> Option<Stop> {
-        self.why.borrow().clone()
+    pub(super) fn reason(&self) -> Option<RunStopReason> {
+        self.reason.borrow().clone()
     }
 
     /// Records a stop request from the parent process.
-    pub(super) fn asked(&self) {
-        self.stop(Stop::Interrupted);
-        self.asked.send_replace(true);
+    pub(super) fn interrupt(&self) {
+        self.stop(RunStopReason::Interrupted);
+        self.interrupted.send_replace(true);
     }
 
     /// Waits until the parent process requests a stop.
-    pub(super) async fn asked_from_outside(&self) {
-        let mut receiver = self.asked.subscribe();
-        if receiver.wait_for(|asked| *asked).await.is_err() {
+    pub(super) async fn wait_for_interrupt(&self) {
+        let mut receiver = self.interrupted.subscribe();
+        if receiver.wait_for(|interrupted| *interrupted).await.is_err() {
             std::future::pending::<()>().await; // unreachable: `self` owns the sender
         }
     }
 
     /// Waits until a stop is requested for any reason.
-    pub(super) async fn thrown(&self) -> Stop {
-        let mut receiver = self.why.subscribe();
+    pub(super) async fn wait_for_stop(&self) -> RunStopReason {
+        let mut receiver = self.reason.subscribe();
         let reason = receiver.wait_for(Option::is_some).await.map(|reason| reason.clone());
         match reason {
             Ok(reason) => reason.expect("it was waited for"),
@@ -74,11 +74,11 @@ impl StopSwitch {
 
 /// Spawns a thread that reads stop requests from stdin. EOF means that the parent has died, so the
 /// process exits; as PID 1, it takes the whole sandbox with it.
-pub(super) fn listen(switch: StopSwitch) -> std::io::Result<()> {
+pub(super) fn listen_to_parent(stop_signal: StopSignal) -> std::io::Result<()> {
     std::thread::Builder::new().name("lifeline".into()).spawn(move || {
         for line in std::io::stdin().lock().lines() {
             match line.as_deref() {
-                Ok("stop") => switch.asked(),
+                Ok("stop") => stop_signal.interrupt(),
                 Ok(_) => {}
                 Err(_) => break,
             }

@@ -5,17 +5,15 @@
 //! the parent process checks the history afterwards, with the same code as `squall check`.
 
 mod binding;
+pub(crate) mod client_check;
+mod client_pool;
 pub mod client_thread;
 pub mod clients;
 mod clock_watch;
 pub mod clocks;
 pub mod cluster;
-mod crew;
-mod enough;
-pub(crate) mod examination;
 pub(crate) mod faults;
 mod feeds;
-mod figures;
 pub(crate) mod final_reads;
 pub mod freeze;
 mod header;
@@ -23,11 +21,13 @@ mod health;
 mod leader_watch;
 mod lifeline;
 pub(crate) mod live;
+mod metrics;
+mod min_evidence;
 mod online;
-mod out_of_reach;
 mod phases;
 pub mod record;
 pub mod stall;
+mod stray_writes;
 mod trace_watch;
 
 use std::collections::BTreeMap;
@@ -36,81 +36,85 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use squall_checker::history::mark::{EndReason, Finding};
-use squall_checker::judge::OF_LOGS;
+use squall_checker::check::LOG_RULE;
+use squall_checker::history::mark::{EndReason, HarnessFinding};
 use tokio::sync::watch;
 use tracing::info;
 
+use self::client_pool::ClientPool;
 use self::client_thread::ClientThread;
-use self::crew::Crew;
-use self::header::header;
-use self::lifeline::{Stop, StopSwitch};
-use self::online::{Lanes, OnlineCheck};
-use self::phases::Run;
+use self::header::build_header;
+use self::lifeline::{RunStopReason, StopSignal};
+use self::online::{CheckedWorkloads, OnlineCheck};
+use self::phases::SandboxedRun;
 use self::record::{Recorder, RecorderHandle, RunClock};
 use self::stall::StallMeter;
 use self::trace_watch::TraceWatch;
 use crate::codec;
 use crate::plan::Plan;
-use crate::plan::upgrade::Upgrade;
-use crate::results::{RunFolder, stored};
-use crate::run::clocks::Clocks;
-use crate::run::cluster::{Alarm, Cluster};
-use crate::run::faults::network::Network;
-use crate::run::faults::triggers::gate::{self, Watch};
+use crate::plan::upgrade::RollingUpgrade;
+use crate::results::{RunDirectory, versioned_json};
+use crate::run::clocks::NodeClocks;
+use crate::run::cluster::{LogAlarm, NodeCluster};
+use crate::run::faults::network::RunNetwork;
+use crate::run::faults::triggers::gate::{self, TriggerWatcher};
 use crate::run::faults::triggers::{held_fsync, held_packet};
-use crate::sandbox::Star;
-use crate::sandbox::disks::Disks;
-use crate::sandbox::enter::{self, Orders};
-use crate::sandbox::groups::Provided;
-use crate::sandbox::shown::with_surroundings;
+use crate::sandbox::SandboxNetwork;
+use crate::sandbox::disks::NodeDisks;
+use crate::sandbox::enter::{self, SandboxArgs};
+use crate::sandbox::exposed::paths_to_expose;
+use crate::sandbox::groups::HostResources;
 use crate::sandbox::user;
-use crate::systems::program::{PROGRAM_FORMAT, Program};
+use crate::systems::program::{PROGRAM_FORMAT, TestedProgram};
 use crate::systems::{System, SystemPlan};
 use crate::tasks;
 
 /// Interval between checks of the free disk space.
-const DISK_PAUSE: Duration = Duration::from_millis(200);
+const DISK_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the plan in `run_dir` as pid 1 of a fresh sandbox (`squall __inside`). If `hold_ms` is set,
 /// the run stops at the first violation and keeps the nodes frozen for that long.
 ///
 /// # Errors
 /// If the harness itself fails. The history recorded until then is kept.
-pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
-    let provided = orders.provided.as_deref().map(codec::from_json::<Provided>).transpose();
+pub fn run_in_sandbox(run_dir: &Path, orders: &SandboxArgs) -> Result<i32> {
+    let provided = orders.provided.as_deref().map(codec::from_json::<HostResources>).transpose();
     let provided =
         provided.context("cannot read the settings passed to the sandbox")?.unwrap_or_default();
-    let folder = RunFolder::at(folder);
-    let text = codec::read_file(folder.plan()).context("cannot read the plan")?;
+    let run_dir = RunDirectory::from_path(run_dir);
+    let text = codec::read_file(run_dir.plan()).context("cannot read the plan")?;
     let mut plan =
         Plan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")?;
-    plan.leave_out(&provided.left_out);
-    let program = named_program(&folder)?;
-    let system: Arc<dyn System> = plan.open_program(program.as_ref())?.into();
+    plan.remove_fault_kinds(&provided.left_out);
+    let program = read_program(&run_dir)?;
+    let system: Arc<dyn System> = plan.open_system_with_program(program.as_ref())?.into();
     let mut binaries = system.binaries();
-    if let Some(upgrade) = Upgrade::in_folder(&folder)? {
+    if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
         binaries.extend(upgrade.open(&plan)?.old.binaries());
     }
-    enter::settle(folder.root(), &with_surroundings(binaries), &provided.folders())
+    enter::init_sandbox(run_dir.root(), &paths_to_expose(binaries), &provided.cgroup_dirs())
         .context("cannot isolate the sandbox's file system")?;
-    crate::log::to_file(&folder.log())?;
-    let star =
-        Star::build(&plan.node_names(), plan.network_kind(), plan.topology.as_ref(), plan.overlay)
-            .context("cannot set up the sandbox's network")?;
-    if plan.system.settings().is_described() {
+    crate::log::to_file(&run_dir.log())?;
+    let star = SandboxNetwork::build(
+        &plan.node_names(),
+        plan.network_kind(),
+        plan.topology.as_ref(),
+        plan.overlay,
+    )
+    .context("cannot set up the sandbox's network")?;
+    if plan.system.settings().is_cluster_file() {
         let hosts = star.nodes.iter().map(|node| (&*node.id, node.address));
         user::name_users_and_hosts(hosts)
             .context("cannot set up user and host names in the sandbox")?;
     }
     // From here on the process is multi-threaded. This thread and all that it starts are in the
     // clients' network namespace.
-    let switch = StopSwitch::new();
-    lifeline::listen(switch.clone())
+    let switch = StopSignal::new();
+    lifeline::listen_to_parent(switch.clone())
         .context("cannot listen for messages from the parent process")?;
-    let network = Arc::new(Network::open(&star, &folder, &plan, &provided)?);
+    let network = Arc::new(RunNetwork::open(&star, &run_dir, &plan, &provided)?);
     let disks = match &provided.no_disks {
-        None => open_disks(&plan, &folder)?,
+        None => open_disks(&plan, &run_dir)?,
         Some(_) => None,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -118,127 +122,128 @@ pub fn inside(folder: &Path, orders: &Orders) -> Result<i32> {
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
-    let done = runtime.block_on(record(
+    let done = runtime.block_on(execute_and_record(
         plan,
         system,
         star,
         network,
-        folder,
+        run_dir,
         switch,
         (provided, disks, orders.hold_ms, orders.examine),
     ));
     // Any tasks still pending can die with the process: everything that matters has been awaited.
     runtime.shutdown_background();
     if let Err(error) = &done {
-        enter::say_last_words(&format!("{error:#}"));
+        enter::report_fatal_error(&format!("{error:#}"));
     }
     done.map(|()| 0)
 }
 
 /// Reads the program under test that the user specified for this run, if any.
-fn named_program(folder: &RunFolder) -> Result<Option<Program>> {
-    stored::read(&folder.program(), PROGRAM_FORMAT).context("cannot read the name of the program")
+fn read_program(run_dir: &RunDirectory) -> Result<Option<TestedProgram>> {
+    versioned_json::read(&run_dir.program(), PROGRAM_FORMAT)
+        .context("cannot read the name of the program")
 }
 
 /// Executes the run and records its history, including why it ended, whatever the outcome.
-async fn record(
+async fn execute_and_record(
     plan: Plan,
     system: Arc<dyn System>,
-    star: Star,
-    network: Arc<Network>,
-    folder: RunFolder,
-    switch: StopSwitch,
-    (provided, disks, hold_ms, examine): (Provided, Option<Disks>, Option<u64>, bool),
+    star: SandboxNetwork,
+    network: Arc<RunNetwork>,
+    run_dir: RunDirectory,
+    switch: StopSignal,
+    (provided, disks, hold_ms, examine): (HostResources, Option<NodeDisks>, Option<u64>, bool),
 ) -> Result<()> {
     let clock = RunClock::start();
-    let described = header::describe(&plan, system.as_ref(), &network);
-    let header = header(&plan, (described, system.traces()), &folder, &provided.left_out);
+    let described = header::describe_system(&plan, system.as_ref(), &network);
+    let header = build_header(&plan, (described, system.traces()), &run_dir, &provided.left_out);
     let (recorder, tapped) = match hold_ms {
         // The online checker supports only single-valued registers and transactions.
         Some(_) if !plan.system.reads_are_sets() => {
             let (tap, tapped) = record::tap();
-            let recorder = Recorder::create_tapped(&folder.history(), &header, clock.clone(), tap);
+            let recorder = Recorder::create_tapped(&run_dir.history(), &header, clock.clone(), tap);
             (recorder, Some(tapped))
         }
-        _ => (Recorder::create(&folder.history(), &header, clock.clone()), None),
+        _ => (Recorder::create(&run_dir.history(), &header, clock.clone()), None),
     };
     let recorder = recorder.context("cannot create the history file")?;
     let history = recorder.handle();
     if plan.pcap {
-        network.capture(&folder, &clock)?;
+        network.start_capture(&run_dir, &clock)?;
     }
-    watch_for(recorder.failed(), switch.clone(), Stop::RecordingFailed);
+    stop_on_failure(recorder.failed(), switch.clone(), RunStopReason::RecordingFailed);
     let online = tapped
         .map(|tapped| {
-            let lanes = Lanes::of(&plan, header::seats(&plan));
+            let lanes = CheckedWorkloads::from_plan(&plan, header::n_client_indices(&plan));
             OnlineCheck::start(tapped, lanes, history.clone(), switch.clone())
         })
         .transpose()
         .context("cannot start the online checker")?;
-    let traces = online_traces(&plan, &folder).filter(|_| hold_ms.is_some());
+    let traces = online_trace_paths(&plan, &run_dir).filter(|_| hold_ms.is_some());
     let trace_watch = traces
         .map(|traces| TraceWatch::start(traces, history.clone(), switch.clone()))
         .transpose()
         .context("cannot start the online checker for node traces")?;
-    watch_disk(&folder, switch.clone());
+    stop_on_full_disk(&run_dir, switch.clone());
     let stall = StallMeter::start(history.clone())
         .context("cannot start the thread that detects stalls of the harness")?;
-    let clocks = match plan.moves_clocks() {
+    let clocks = match plan.has_clock_faults() {
         true => Some(
-            Clocks::create(&plan.node_names(), plan.seed)
+            NodeClocks::create(&plan.node_names(), plan.seed)
                 .context("cannot set up adjustable clocks for the nodes")?,
         ),
         false => None,
     };
     // If there is no fault disk to hold an fsync, the built-in nodes wait at a gate just before it.
-    let gate =
-        (plan.needs_gates() || (plan.holds_fsyncs() && disks.is_none())).then_some(gate::GATE);
-    let cluster = Cluster::new(
+    let gate = (plan.needs_gates() || (plan.has_fsync_triggers() && disks.is_none()))
+        .then_some(gate::GATE_SOCKET);
+    let cluster = NodeCluster::new(
         system,
         (&star, plan.system.nodes() as usize),
-        &folder,
+        &run_dir,
         (&provided.groups, disks, gate),
         clocks,
         history.clone(),
         clock.clone(),
     )?;
-    if let Some(upgrade) = Upgrade::in_folder(&folder)? {
-        cluster.begin_with(upgrade.open(&plan)?);
+    if let Some(upgrade) = RollingUpgrade::from_run_dir(&run_dir)? {
+        cluster.set_versions(upgrade.open(&plan)?);
     }
     if let SystemPlan::ClusterFile(settings) = &plan.system
         && let Some(log) = &settings.cluster.log
     {
         let rules = log
-            .open()
+            .compile_rules()
             .map_err(|why| anyhow!(why))
             .context("cannot read the `[log]` table of the cluster file")?;
-        let alarm = hold_ms.map(|_| alarm(history.clone(), switch.clone()));
-        cluster.listen_for(rules, settings.cluster.setup.is_none(), alarm);
+        let alarm = hold_ms.map(|_| forbidden_line_alarm(history.clone(), switch.clone()));
+        cluster.scan_logs(rules, settings.cluster.setup.is_none(), alarm);
     }
-    let events = Arc::new(Watch::default());
+    let events = Arc::new(TriggerWatcher::default());
     if gate.is_some() {
         for member in cluster.nodes() {
-            gate::open(&member.id, cluster.folder(&member.id), &events)?;
+            gate::listen(&member.id, cluster.node_dir(&member.id), &events)?;
         }
     }
-    if plan.holds_fsyncs() {
+    if plan.has_fsync_triggers() {
         for member in cluster.nodes() {
             if let Some(disk) = cluster.disk(&member.id) {
-                held_fsync::watch(&member.id, disk, &events, plan.has_crash_points());
+                held_fsync::install_disk_hook(&member.id, disk, &events, plan.has_crash_points());
             }
         }
     }
-    if plan.holds_packets() {
-        held_packet::watch(&network, &events)
+    if plan.has_packet_triggers() {
+        held_packet::install_packet_hook(&network, &events)
             .context("cannot set up the triggers that inject a fault when a node sends a packet")?;
     }
-    watch_for(cluster.failure(), switch.clone(), Stop::HarnessError);
+    stop_on_failure(cluster.failure(), switch.clone(), RunStopReason::HarnessError);
     let workload = plan
         .open_workload()
         .map_err(|error| anyhow!(error))
         .context("cannot set up the workload")?;
     let clients = ClientThread::start().context("cannot start the client thread")?;
-    let crew = Crew {
+    let client_pool = ClientPool {
         plan,
         workload,
         clients,
@@ -247,71 +252,72 @@ async fn record(
         switch,
         stall,
         read_count: Arc::default(),
-        left_out: OnceLock::new(),
+        skipped_workloads: OnceLock::new(),
     };
-    let run = Run {
-        crew,
+    let run = SandboxedRun {
+        pool: client_pool,
         cluster,
         network,
         events,
-        folder,
+        dir: run_dir,
         hold: hold_ms.map(Duration::from_millis),
-        examine,
-        files_before: OnceLock::new(),
+        self_test_only: examine,
+        file_baseline: OnceLock::new(),
     };
 
-    let ended = run.play().await;
+    let ended = run.run_phases().await;
     run.cluster.stop_all().await;
-    if let Some(Some(before)) = run.files_before.into_inner() {
-        before.record(&history).await;
+    if let Some(Some(before)) = run.file_baseline.into_inner() {
+        before.record_changes(&history).await;
     }
     if let Err(error) = run.network.stop_capture() {
         tracing::warn!(%error, "some packets were not captured");
     }
-    run.crew.stall.stop();
+    run.pool.stall.stop();
     // Best effort: the nodes' data directories have the same contents, so a leftover is only a
     // duplicate.
-    let _ = std::fs::remove_dir_all(run.folder.disks());
+    let _ = std::fs::remove_dir_all(run.dir.disks());
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
-        Err(Stop::Interrupted) => (EndReason::Interrupted, None),
-        Err(Stop::Violation(what)) => (EndReason::Violation, Some(what)),
-        Err(Stop::RecordingFailed(why)) => {
+        Err(RunStopReason::Interrupted) => (EndReason::Interrupted, None),
+        Err(RunStopReason::Violation(what)) => (EndReason::Violation, Some(what)),
+        Err(RunStopReason::RecordingFailed(why)) => {
             (EndReason::HarnessError, Some(format!("cannot write the history file: {why}")))
         }
-        Err(Stop::HarnessError(why)) => (EndReason::HarnessError, Some(why)),
+        Err(RunStopReason::HarnessError(why)) => (EndReason::HarnessError, Some(why)),
     };
     if let Some(online) = online {
-        online.end();
+        online.finish();
     }
     if let Some(trace_watch) = trace_watch {
-        trace_watch.end();
+        trace_watch.stop();
     }
     info!(?reason, ?detail, "end");
-    history.finding(Finding::End { reason, detail });
-    let recorded =
-        tasks::blocking(move || recorder.close()).await.context("cannot close the history file")?;
+    history.finding(HarnessFinding::End { reason, detail });
+    let recorded = tasks::run_blocking(move || recorder.close())
+        .await
+        .context("cannot close the history file")?;
     recorded.context("cannot write the history file")?;
     Ok(())
 }
 
 /// Returns a callback that records a violation and stops the run when a node logs a forbidden line.
-fn alarm(history: RecorderHandle, switch: StopSwitch) -> Alarm {
-    Box::new(move |what| {
-        history.finding(Finding::Violation {
+fn forbidden_line_alarm(history: RecorderHandle, switch: StopSignal) -> LogAlarm {
+    Box::new(move |message| {
+        history.finding(HarnessFinding::Violation {
             key: None,
             operations: Vec::new(),
             completed_ns: history.clock().now_ns(),
-            rule: Some(OF_LOGS.into()),
+            rule: Some(LOG_RULE.into()),
         });
-        switch.stop(Stop::Violation(what.to_owned()));
+        switch.stop(RunStopReason::Violation(message.to_owned()));
     })
 }
 
 /// Returns each node's trace path, if the system has trace rules that can be checked online.
-fn online_traces(plan: &Plan, folder: &RunFolder) -> Option<BTreeMap<String, PathBuf>> {
+fn online_trace_paths(plan: &Plan, run_dir: &RunDirectory) -> Option<BTreeMap<String, PathBuf>> {
     let trace = |node: String| {
-        let path = folder.node(&node).trace();
+        let path = run_dir.node(&node).trace();
         (node, path)
     };
     let is_raft = matches!(plan.system, SystemPlan::Raft(_));
@@ -319,25 +325,25 @@ fn online_traces(plan: &Plan, folder: &RunFolder) -> Option<BTreeMap<String, Pat
 }
 
 /// Opens the nodes' fault-injecting disks, if any fault in the plan needs them.
-fn open_disks(plan: &Plan, folder: &RunFolder) -> Result<Option<Disks>> {
+fn open_disks(plan: &Plan, run_dir: &RunDirectory) -> Result<Option<NodeDisks>> {
     if !plan.needs_disks() {
         return Ok(None);
     }
     let nodes: Vec<_> = plan
         .node_names()
         .into_iter()
-        .map(|node| (node.clone(), folder.disk(&node), folder.node(&node).data()))
+        .map(|node| (node.clone(), run_dir.disk(&node), run_dir.node(&node).data()))
         .collect();
-    let disks = Disks::open(&nodes, Path::new("/run"), plan.disk_rules)
+    let disks = NodeDisks::open(&nodes, Path::new("/run"), plan.disk_rules)
         .context("cannot open the nodes' disks")?;
     Ok(Some(disks))
 }
 
 /// Stops the run as soon as `failure` reports that a part of the harness has failed.
-fn watch_for(
+fn stop_on_failure(
     mut failure: watch::Receiver<Option<String>>,
-    switch: StopSwitch,
-    stop: fn(String) -> Stop,
+    switch: StopSignal,
+    stop: fn(String) -> RunStopReason,
 ) {
     tasks::spawn(async move {
         if let Ok(reason) = failure.wait_for(Option::is_some).await {
@@ -347,12 +353,18 @@ fn watch_for(
 }
 
 /// Stops the run when the disk is nearly full, before nodes fail or the history cannot be finished.
-fn watch_disk(folder: &RunFolder, switch: StopSwitch) {
-    let root = folder.root().to_owned();
+fn stop_on_full_disk(run_dir: &RunDirectory, switch: StopSignal) {
+    let root = run_dir.root().to_owned();
     tasks::spawn(async move {
-        while !crate::run::cluster::is_full(&root) {
-            tokio::time::sleep(DISK_PAUSE).await;
+        while !crate::run::cluster::is_disk_full(&root) {
+            tokio::time::sleep(DISK_POLL_INTERVAL).await;
         }
-        switch.stop(Stop::RecordingFailed("the disk that holds the run directory is full".into()));
+        switch.stop(RunStopReason::RecordingFailed(
+            "the disk that holds the run directory is full".into(),
+        ));
     });
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::run_in_sandbox as inside;

@@ -29,20 +29,20 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use squall_checker::history::mark::{Clock, Header};
+use squall_checker::history::mark::{HistoryClock, HistoryHeader};
 use squall_checker::history::write::write_header;
 use tokio::sync::{Semaphore, watch};
 
 pub use self::clock::RunClock;
-use self::handle::{Entry, QUEUE_LINES};
-pub use self::handle::{Open, RecorderGone, RecorderHandle, Slot};
+pub use self::handle::{InvokedOperation, OperationSlot, RecorderGone, RecorderHandle};
+use self::handle::{QUEUE_LINES, RecorderEntry};
 pub use self::seal::seal;
-pub use self::tap::{Tap, Tapped, TappedLine, tap};
-use self::writer::{Disk, Writer};
+pub use self::tap::{TapReceiver, TapSender, TappedLine, tap};
+use self::writer::{HistorySink, RecorderThread};
 
 /// The size of a finished history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Recorded {
+pub struct RecordingStats {
     /// Number of lines, excluding the header.
     pub events: u64,
     /// File size, including the header.
@@ -56,7 +56,7 @@ pub struct Recorded {
 pub struct Recorder {
     handle: RecorderHandle,
     failed: watch::Receiver<Option<String>>,
-    writer: Option<JoinHandle<io::Result<Recorded>>>,
+    writer: Option<JoinHandle<io::Result<RecordingStats>>>,
 }
 
 impl Recorder {
@@ -65,9 +65,9 @@ impl Recorder {
     ///
     /// # Errors
     /// If the file exists already or cannot be written, or the thread cannot be started.
-    pub fn create(path: &Path, header: &Header, clock: RunClock) -> io::Result<Recorder> {
+    pub fn create(path: &Path, header: &HistoryHeader, clock: RunClock) -> io::Result<Recorder> {
         let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        Recorder::onto(Box::new(file), header, clock, None)
+        Recorder::from_sink(Box::new(file), header, clock, None)
     }
 
     /// Like [`Recorder::create`], but also forwards operations to `tap` for online checking.
@@ -76,34 +76,40 @@ impl Recorder {
     /// The same as for [`Recorder::create`].
     pub fn create_tapped(
         path: &Path,
-        header: &Header,
+        header: &HistoryHeader,
         clock: RunClock,
-        tap: Tap,
+        tap: TapSender,
     ) -> io::Result<Recorder> {
         let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        Recorder::onto(Box::new(file), header, clock, Some(tap))
+        Recorder::from_sink(Box::new(file), header, clock, Some(tap))
     }
 
-    fn onto(
-        mut disk: Box<dyn Disk>,
-        header: &Header,
+    fn from_sink(
+        mut sink: Box<dyn HistorySink>,
+        header: &HistoryHeader,
         clock: RunClock,
-        tap: Option<Tap>,
+        tap: Option<TapSender>,
     ) -> io::Result<Recorder> {
         let mut header = header.clone();
-        header.clock = Clock { origin_ns: clock.origin_ns(), ..Default::default() };
+        header.clock = HistoryClock { origin_ns: clock.origin_ns(), ..Default::default() };
         let mut first_line = Vec::new();
         write_header(&mut first_line, &header);
-        disk.write_all(&first_line)?;
+        sink.write_all(&first_line)?;
 
         let (sender, queue) = mpsc::channel();
-        let room = Arc::new(Semaphore::new(QUEUE_LINES));
+        let capacity = Arc::new(Semaphore::new(QUEUE_LINES));
         let (failing, failed) = watch::channel(None);
-        let writer =
-            Writer::new(disk, first_line.len() as u64, queue, Arc::clone(&room), failing, tap);
+        let writer = RecorderThread::new(
+            sink,
+            first_line.len() as u64,
+            queue,
+            Arc::clone(&capacity),
+            failing,
+            tap,
+        );
         let thread =
             std::thread::Builder::new().name("recorder".into()).spawn(move || writer.run())?;
-        let handle = RecorderHandle::new(sender, room, thread.thread().clone(), clock);
+        let handle = RecorderHandle::new(sender, capacity, thread.thread().clone(), clock);
         Ok(Recorder { handle, failed, writer: Some(thread) })
     }
 
@@ -124,13 +130,13 @@ impl Recorder {
     ///
     /// # Errors
     /// If any write or the final sync failed.
-    pub fn close(mut self) -> io::Result<Recorded> {
+    pub fn close(mut self) -> io::Result<RecordingStats> {
         self.finish().expect("only closing and dropping take the writer, and each happens once")
     }
 
-    fn finish(&mut self) -> Option<io::Result<Recorded>> {
+    fn finish(&mut self) -> Option<io::Result<RecordingStats>> {
         let writer = self.writer.take()?;
-        self.handle.push(Entry::Close);
+        self.handle.push(RecorderEntry::Close);
         writer.thread().unpark();
         Some(writer.join().unwrap_or_else(|_| {
             Err(io::Error::other("the thread that writes the history panicked"))
@@ -147,5 +153,12 @@ impl Drop for Recorder {
 
 #[cfg(test)]
 pub(crate) mod test_support;
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    InvokedOperation as Open, OperationSlot as Slot, RecordingStats as Recorded,
+    TapReceiver as Tapped, TapSender as Tap,
+};
+
 #[cfg(test)]
 mod tests;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use squall_checker::history::mark::Finding;
+use squall_checker::history::mark::HarnessFinding;
 
 use crate::run::record::RecorderHandle;
 
@@ -20,26 +20,26 @@ const TICK_NS: u64 = 10 * NS_PER_MS;
 
 /// Stall length from which liveness is not checked. Such a stall is recorded immediately, so that
 /// it is in the history even if the harness is killed.
-const RECORD_AT_ONCE_NS: u64 = 200 * NS_PER_MS;
+const SEVERE_STALL_NS: u64 = 200 * NS_PER_MS;
 
 /// Measures scheduling stalls of the harness and records them in the history.
 pub struct StallMeter {
-    shared: Arc<Shared>,
+    shared: Arc<StallMeterState>,
     thread: Option<JoinHandle<()>>,
     history: RecorderHandle,
 }
 
 #[derive(Default)]
-struct Shared {
+struct StallMeterState {
     /// The longest stall that has not been recorded yet.
     worst_ns: AtomicU64,
     stop: AtomicBool,
 }
 
-impl Shared {
-    fn record(&self, history: &RecorderHandle) {
+impl StallMeterState {
+    fn record_worst_stall(&self, history: &RecorderHandle) {
         let worst_ms = self.worst_ns.swap(0, Ordering::Relaxed) / NS_PER_MS;
-        history.finding(Finding::Stall { worst_ms });
+        history.finding(HarnessFinding::Stall { worst_ms });
     }
 }
 
@@ -49,8 +49,8 @@ impl StallMeter {
     /// # Errors
     /// If the thread cannot be spawned.
     pub fn start(history: RecorderHandle) -> std::io::Result<StallMeter> {
-        let shared = Arc::<Shared>::default();
-        let ticker = Ticker { shared: Arc::clone(&shared), history: history.clone() };
+        let shared = Arc::<StallMeterState>::default();
+        let ticker = StallTicker { shared: Arc::clone(&shared), history: history.clone() };
         let thread =
             std::thread::Builder::new().name("stall meter".into()).spawn(move || ticker.run())?;
         Ok(StallMeter { shared, thread: Some(thread), history })
@@ -59,16 +59,16 @@ impl StallMeter {
     /// Records the longest stall of the phase that just ended, even if it is 0: the checker needs
     /// evidence that the meter ran before it checks liveness.
     pub fn phase_ends(&self) {
-        self.shared.record(&self.history);
+        self.shared.record_worst_stall(&self.history);
     }
 
     /// Stops the thread and records the longest stall since the last record.
     pub fn stop(mut self) {
-        self.end();
-        self.shared.record(&self.history);
+        self.join_thread();
+        self.shared.record_worst_stall(&self.history);
     }
 
-    fn end(&mut self) {
+    fn join_thread(&mut self) {
         let Some(thread) = self.thread.take() else { return };
         self.shared.stop.store(true, Ordering::Relaxed);
         thread.thread().unpark();
@@ -79,27 +79,29 @@ impl StallMeter {
 
 impl Drop for StallMeter {
     fn drop(&mut self) {
-        self.end();
+        self.join_thread();
     }
 }
 
-struct Ticker {
-    shared: Arc<Shared>,
+struct StallTicker {
+    shared: Arc<StallMeterState>,
     history: RecorderHandle,
 }
 
-impl Ticker {
+impl StallTicker {
     fn run(self) {
         let clock = self.history.clock();
-        let mut ticks = Ticks::begin(clock.now_ns());
+        let mut ticks = TickSchedule::new(clock.now_ns());
         while !self.shared.stop.load(Ordering::Relaxed) {
-            match ticks.look(clock.now_ns()) {
+            match ticks.poll(clock.now_ns()) {
                 // May wake early; the loop then polls again.
-                Look::Early { wait_ns } => std::thread::park_timeout(Duration::from_nanos(wait_ns)),
-                Look::Due { late_ns } => {
+                TickStatus::Early { wait_ns } => {
+                    std::thread::park_timeout(Duration::from_nanos(wait_ns))
+                }
+                TickStatus::Due { late_ns } => {
                     self.shared.worst_ns.fetch_max(late_ns, Ordering::Relaxed);
-                    if late_ns >= RECORD_AT_ONCE_NS {
-                        self.shared.record(&self.history);
+                    if late_ns >= SEVERE_STALL_NS {
+                        self.shared.record_worst_stall(&self.history);
                     }
                 }
             }
@@ -108,58 +110,58 @@ impl Ticker {
 }
 
 /// The time of the next tick. The caller supplies the clock.
-struct Ticks {
+struct TickSchedule {
     due_ns: u64,
 }
 
 /// Whether the next tick is due.
 #[derive(Debug, PartialEq, Eq)]
-enum Look {
+enum TickStatus {
     Early { wait_ns: u64 },
     Due { late_ns: u64 },
 }
 
-impl Ticks {
-    fn begin(now_ns: u64) -> Ticks {
-        Ticks { due_ns: now_ns + TICK_NS }
+impl TickSchedule {
+    fn new(now_ns: u64) -> TickSchedule {
+        TickSchedule { due_ns: now_ns + TICK_NS }
     }
 
-    fn look(&mut self, now_ns: u64) -> Look {
+    fn poll(&mut self, now_ns: u64) -> TickStatus {
         if now_ns < self.due_ns {
-            return Look::Early { wait_ns: self.due_ns - now_ns };
+            return TickStatus::Early { wait_ns: self.due_ns - now_ns };
         }
         let late_ns = now_ns - self.due_ns;
         // Schedule from the current time, not the due time, so that a stall is counted only once.
         self.due_ns = now_ns + TICK_NS;
-        Look::Due { late_ns }
+        TickStatus::Due { late_ns }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Look, NS_PER_MS, StallMeter, Ticks};
-    use crate::run::record::test_support::{events, recorder};
+    use super::{NS_PER_MS, StallMeter, TickSchedule, TickStatus};
+    use crate::run::record::test_support::{read_events, temp_recorder};
 
     #[test]
     fn measures_one_stall_once() {
         let ms = |ms: u64| ms * NS_PER_MS;
-        let mut ticks = Ticks::begin(0);
-        assert_eq!(ticks.look(ms(4)), Look::Early { wait_ns: ms(6) });
-        assert_eq!(ticks.look(ms(10)), Look::Due { late_ns: 0 });
-        assert_eq!(ticks.look(ms(520)), Look::Due { late_ns: ms(500) });
-        assert_eq!(ticks.look(ms(521)), Look::Early { wait_ns: ms(9) });
-        assert_eq!(ticks.look(ms(531)), Look::Due { late_ns: ms(1) });
+        let mut ticks = TickSchedule::new(0);
+        assert_eq!(ticks.poll(ms(4)), TickStatus::Early { wait_ns: ms(6) });
+        assert_eq!(ticks.poll(ms(10)), TickStatus::Due { late_ns: 0 });
+        assert_eq!(ticks.poll(ms(520)), TickStatus::Due { late_ns: ms(500) });
+        assert_eq!(ticks.poll(ms(521)), TickStatus::Early { wait_ns: ms(9) });
+        assert_eq!(ticks.poll(ms(531)), TickStatus::Due { late_ns: ms(1) });
     }
 
     #[test]
     fn every_phase_gets_its_line_and_so_does_the_end() {
-        let (folder, recorder) = recorder();
+        let (folder, recorder) = temp_recorder();
         let meter = StallMeter::start(recorder.handle()).expect("a thread can be started");
         meter.phase_ends();
         meter.phase_ends();
         meter.stop();
         recorder.close().expect("the file can be written");
-        let stalls = events(&folder).into_iter().filter(|event| event.f == "stall").count();
+        let stalls = read_events(&folder).into_iter().filter(|event| event.f == "stall").count();
         assert!(stalls >= 3, "{stalls} lines");
     }
 }

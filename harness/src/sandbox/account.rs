@@ -11,7 +11,7 @@ use crate::image::has_other_users;
 
 /// The user and groups that a container's process runs as.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Account {
+pub(super) struct ContainerUser {
     uid: u32,
     gid: u32,
     /// Supplementary groups.
@@ -19,26 +19,26 @@ pub(super) struct Account {
     pub(super) home: PathBuf,
 }
 
-impl Account {
+impl ContainerUser {
     /// Resolves a `user[:group]` specification using `/etc/passwd` and `/etc/group`.
     ///
     /// # Errors
     /// If the image does not define the named user or group.
-    pub(super) fn find(named: &str) -> Result<Account> {
+    pub(super) fn resolve(spec: &str) -> Result<ContainerUser> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        Account::among(named, &read("/etc/passwd"), &read("/etc/group"))
+        ContainerUser::resolve_in(spec, &read("/etc/passwd"), &read("/etc/group"))
     }
 
-    fn among(named: &str, users: &str, groups: &str) -> Result<Account> {
-        let (user, group) = match named.split_once(':') {
+    fn resolve_in(spec: &str, users: &str, groups: &str) -> Result<ContainerUser> {
+        let (user, group) = match spec.split_once(':') {
             Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
-            None => (named, None),
+            None => (spec, None),
         };
         let user = if user.is_empty() { "0" } else { user };
         let lines = users.lines().map(|line| line.split(':').collect::<Vec<_>>());
         let mut known = lines.filter(|fields| fields.len() >= 6);
         let known = known.find(|fields| fields[0] == user || fields[2] == user);
-        let number = |fields: &[&str], place: usize| fields.get(place)?.parse().ok();
+        let number = |fields: &[&str], index: usize| fields.get(index)?.parse().ok();
         let uid = known.as_ref().and_then(|fields| number(fields, 2)).or_else(|| user.parse().ok());
         let Some(uid) = uid else {
             bail!(
@@ -57,25 +57,25 @@ impl Account {
                      that group"
                 )
             })?;
-            return Ok(Account { uid, gid, groups: Vec::new(), home });
+            return Ok(ContainerUser { uid, gid, groups: Vec::new(), home });
         }
-        let holds = |fields: &&Vec<&str>| {
+        let lists_user = |fields: &&Vec<&str>| {
             !name.is_empty()
                 && fields.get(3).is_some_and(|names| names.split(',').any(|it| it == name))
         };
-        Ok(Account {
+        Ok(ContainerUser {
             uid,
             gid: known.as_ref().and_then(|fields| number(fields, 3)).unwrap_or(0),
-            groups: all.iter().filter(holds).filter_map(|fields| number(fields, 2)).collect(),
+            groups: all.iter().filter(lists_user).filter_map(|fields| number(fields, 2)).collect(),
             home,
         })
     }
 
     /// Switches the calling process to this user and its groups.
-    pub(super) fn become_it(&self) -> Result<()> {
+    pub(super) fn switch_to(&self) -> Result<()> {
         if !has_other_users() {
             // Only one host user is mapped, so present that user under the requested ID.
-            return if self.uid == 0 { Ok(()) } else { user::become_id(self.uid, self.gid) };
+            return if self.uid == 0 { Ok(()) } else { user::switch_to_ids(self.uid, self.gid) };
         }
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         // Programs reopen `/dev/stdout`, which only its owner may do.
@@ -98,25 +98,25 @@ mod tests {
     const USERS: &str = "root:x:0:0:root:/root:/bin/sh\nstore:x:999:998:store:/data:/bin/false\n";
     const GROUPS: &str = "root:x:0:\nstore:x:998:\nlogs:x:4:other,store\n";
 
-    fn found(named: &str) -> (u32, u32, Vec<u32>, PathBuf) {
-        let account = Account::among(named, USERS, GROUPS).unwrap();
+    fn resolve(spec: &str) -> (u32, u32, Vec<u32>, PathBuf) {
+        let account = ContainerUser::resolve_in(spec, USERS, GROUPS).unwrap();
         (account.uid, account.gid, account.groups, account.home)
     }
 
     #[test]
     fn a_user_is_found_by_name_or_number_with_its_groups() {
-        assert_eq!(found(""), (0, 0, vec![], "/root".into()));
-        assert_eq!(found("store"), (999, 998, vec![4], "/data".into()));
-        assert_eq!(found("999"), found("store"));
-        assert_eq!(found("999:logs"), (999, 4, vec![], "/data".into()));
-        assert_eq!(found("7:8"), (7, 8, vec![], "/".into()));
-        let missing = Account::among("nobody", USERS, GROUPS).unwrap_err().to_string();
+        assert_eq!(resolve(""), (0, 0, vec![], "/root".into()));
+        assert_eq!(resolve("store"), (999, 998, vec![4], "/data".into()));
+        assert_eq!(resolve("999"), resolve("store"));
+        assert_eq!(resolve("999:logs"), (999, 4, vec![], "/data".into()));
+        assert_eq!(resolve("7:8"), (7, 8, vec![], "/".into()));
+        let missing = ContainerUser::resolve_in("nobody", USERS, GROUPS).unwrap_err().to_string();
         assert!(missing.contains("`nobody`, but does not define"), "{missing}");
     }
 
     #[test]
-    fn an_image_without_such_files_has_the_numbers_that_it_names() {
-        let account = Account::among("1000", "", "").unwrap();
+    fn numeric_ids_work_without_account_files() {
+        let account = ContainerUser::resolve_in("1000", "", "").unwrap();
         assert_eq!((account.uid, account.gid), (1000, 0));
     }
 }

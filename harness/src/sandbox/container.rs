@@ -31,32 +31,32 @@ use rustix::mount::{
 use rustix::thread::CapabilitySet;
 use serde::{Deserialize, Serialize};
 
-use super::account::Account;
-use super::mounts::STARTER;
-use super::place::NodeCommand;
+use super::account::ContainerUser;
+use super::launch::NodeCommandLine;
+use super::mounts::LAUNCHER_PATH;
 use super::user::{self, sync_tree};
 use crate::codec;
-use crate::image::tree::Tree;
+use crate::image::rootfs::ImageRootfs;
 
 /// The `squall` subcommand that executes the image's program.
-const VERB: &str = "__container";
+const SUBCOMMAND: &str = "__container";
 
 /// Staging directory for the container's mounts, on the node's private tmpfs.
-const PLACE: &str = "/run/squall/image";
+const STAGING_DIR: &str = "/run/squall/image";
 
 /// Directory in the container under which host directories, such as the cluster file's, appear.
-pub(crate) const SHARED: &str = "/run/squall";
+pub(crate) const SHARED_DIR: &str = "/run/squall";
 
 /// Name of the node's subdirectory that holds the container's writable layer.
-pub(crate) const WRITTEN: &str = "written";
+pub(crate) const WRITABLE_LAYER_DIR: &str = "written";
 
 /// Returns the overlay's upper directory within a node's writable layer directory.
-pub(crate) fn above(written: &Path) -> PathBuf {
-    written.join("upper")
+pub(crate) fn upper_dir(layer_dir: &Path) -> PathBuf {
+    layer_dir.join("upper")
 }
 
 /// The capabilities of root in a container; the same as Docker's defaults.
-const RIGHTS: CapabilitySet = CapabilitySet::CHOWN
+const CONTAINER_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FSETID)
     .union(CapabilitySet::FOWNER)
@@ -73,7 +73,7 @@ const RIGHTS: CapabilitySet = CapabilitySet::CHOWN
 
 /// Settings for running a node from an image, passed as a JSON command-line argument.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Container {
+pub(crate) struct ContainerSpec {
     /// Directory of the unpacked image.
     pub(crate) files: PathBuf,
     /// Directory for the writable layer, which takes all writes outside the volumes.
@@ -96,17 +96,19 @@ pub(crate) struct Container {
     pub(crate) run: Vec<String>,
 }
 
-impl Container {
+impl ContainerSpec {
     /// Returns the command that runs the container. `env` overrides the image's environment.
-    pub(crate) fn command(&self, env: BTreeMap<String, String>) -> NodeCommand {
-        let args = vec![VERB.to_owned(), codec::json(self)];
-        NodeCommand { program: STARTER.into(), args, env }
+    pub(crate) fn to_command(&self, env: BTreeMap<String, String>) -> NodeCommandLine {
+        let args = vec![SUBCOMMAND.to_owned(), codec::to_json(self)];
+        NodeCommandLine { program: LAUNCHER_PATH.into(), args, env }
     }
 
     /// Extracts the container settings from `command`; `None` if it does not run a container.
-    pub(super) fn of(command: &NodeCommand) -> Result<Option<Container>> {
+    pub(super) fn from_command(command: &NodeCommandLine) -> Result<Option<ContainerSpec>> {
         match &command.args[..] {
-            [verb, spec] if verb == VERB && command.program == Path::new(STARTER) => {
+            [subcommand, spec]
+                if subcommand == SUBCOMMAND && command.program == Path::new(LAUNCHER_PATH) =>
+            {
                 codec::from_json(spec)
                     .map(Some)
                     .context("cannot parse the container's launch settings")
@@ -117,63 +119,64 @@ impl Container {
 
     /// Mounts the container's root file system in the node's mount namespace. `clock_file` is made
     /// visible at its own path.
-    pub(super) fn build(&self, visible: Option<&Path>) -> Result<()> {
-        let place = |name: &str| Path::new(PLACE).join(name);
-        let [files, above, root] = ["files", "above", "root"].map(place);
-        for folder in [&files, &above, &root] {
-            fs::create_dir_all(folder)
-                .with_context(|| format!("cannot create {}", folder.display()))?;
+    pub(super) fn mount_rootfs(&self, clock_file: Option<&Path>) -> Result<()> {
+        let staging_path = |name: &str| Path::new(STAGING_DIR).join(name);
+        let [files, layer, root] = ["files", "above", "root"].map(staging_path);
+        for dir in [&files, &layer, &root] {
+            fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
         let is_new = !self.begun.exists();
         if is_new {
-            user::empty(&self.data)?;
+            user::clear_dir(&self.data)?;
             fs::create_dir_all(&self.written)
                 .context("cannot create the directory for the container's writable layer")?;
-            user::empty(&self.written)?;
+            user::clear_dir(&self.written)?;
         }
         for name in ["upper", "work"] {
-            let folder = self.written.join(name);
-            fs::create_dir_all(&folder)
-                .with_context(|| format!("cannot create {}", folder.display()))?;
+            let dir = self.written.join(name);
+            fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         }
         // Use bind mounts, because host paths may contain characters that are special in overlay
         // options.
         mount_bind(&self.files, &files).context("cannot bind-mount the image's files")?;
-        mount_bind(&self.written, &above)
+        mount_bind(&self.written, &layer)
             .context("cannot bind-mount the container's writable layer")?;
         let options = format!(
             "lowerdir={},upperdir={},workdir={},userxattr",
             files.display(),
-            above.join("upper").display(),
-            above.join("work").display()
+            layer.join("upper").display(),
+            layer.join("work").display()
         );
         let options = std::ffi::CString::new(options).expect("our own paths hold no zero byte");
         mount("overlay", &root, "overlay", MountFlags::NODEV, Some(options.as_c_str())).context(
             "cannot mount the container's writable layer over the image (the results directory \
              must not itself be on an overlay file system)",
         )?;
-        let tree = Tree::open(&root, true)?;
+        let tree = ImageRootfs::open(&root, true)?;
         // Volumes come first, so that they are initialised only with the image's own files.
         self.bind_volumes(&tree)?;
         for path in ["/proc", "/dev", "/sys"] {
-            mount_bind_recursive(path, at(&tree.make_all(inside(path))?))
+            mount_bind_recursive(path, fd_path(&tree.create_dir_all(relative_to_root(path))?))
                 .with_context(|| format!("cannot bind-mount {path}"))?;
         }
         for path in ["/etc/hosts", "/etc/resolv.conf"] {
             if Path::new(path).exists() {
-                mount_bind(path, at(&tree.make_empty(inside(path))?))
+                mount_bind(path, fd_path(&tree.open_or_create_file(relative_to_root(path))?))
                     .with_context(|| format!("cannot bind-mount {path}"))?;
             }
         }
-        tree.make_all(Path::new("tmp"))?;
-        self.refresh_run(&tree, &files)?;
-        if let Some(visible) = visible {
-            mount_bind(visible, at(&tree.make_empty(inside(visible))?))
-                .context("cannot bind-mount the node's clock file")?;
+        tree.create_dir_all(Path::new("tmp"))?;
+        self.mount_fresh_run_dir(&tree, &files)?;
+        if let Some(clock_file) = clock_file {
+            mount_bind(
+                clock_file,
+                fd_path(&tree.open_or_create_file(relative_to_root(clock_file))?),
+            )
+            .context("cannot bind-mount the node's clock file")?;
         }
         for (name, from) in &self.shared {
-            let to = tree.make_all(&inside(SHARED).join(name))?;
-            mount_bind(from, at(&to))
+            let to = tree.create_dir_all(&relative_to_root(SHARED_DIR).join(name))?;
+            mount_bind(from, fd_path(&to))
                 .with_context(|| format!("cannot bind-mount {}", from.display()))?;
         }
         if is_new {
@@ -184,35 +187,36 @@ impl Container {
     }
 
     /// Mounts a fresh tmpfs on `/run`, so that a killed process leaves no stale locks or sockets.
-    fn refresh_run(&self, tree: &Tree, files: &Path) -> Result<()> {
-        let run = tree.make_all(Path::new("run"))?;
+    fn mount_fresh_run_dir(&self, tree: &ImageRootfs, files: &Path) -> Result<()> {
+        let run = tree.create_dir_all(Path::new("run"))?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
-        mount("tmpfs", at(&run), "tmpfs", flags, Some(c"mode=755"))
+        mount("tmpfs", fd_path(&run), "tmpfs", flags, Some(c"mode=755"))
             .context("cannot mount a fresh /run")?;
-        let (from, to) = (files.join("run"), tree.make_all(Path::new("run"))?);
-        if from.symlink_metadata().is_ok_and(|data| data.is_dir()) {
-            copy(&from, &at(&to)).context("cannot copy the contents of the image's /run")?;
+        let (from, to) = (files.join("run"), tree.create_dir_all(Path::new("run"))?);
+        if from.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
+            copy_tree(&from, &fd_path(&to))
+                .context("cannot copy the contents of the image's /run")?;
         }
         Ok(())
     }
 
     /// Bind-mounts the volumes from the data directory. A missing volume, such as one added by an
     /// upgrade, is initialised from the image.
-    fn bind_volumes(&self, tree: &Tree) -> Result<()> {
+    fn bind_volumes(&self, tree: &ImageRootfs) -> Result<()> {
         let mut is_filled = false;
         for volume in &self.volumes {
-            let name = inside(volume);
-            let held = self.data.join(name);
-            let shown = tree.make_all(name)?;
-            if !held.exists() {
+            let name = relative_to_root(volume);
+            let host_dir = self.data.join(name);
+            let mount_point = tree.create_dir_all(name)?;
+            if !host_dir.exists() {
                 is_filled = true;
-                fs::create_dir_all(&held)
-                    .with_context(|| format!("cannot create {}", held.display()))?;
-                copy(&at(&shown), &held).with_context(|| {
+                fs::create_dir_all(&host_dir)
+                    .with_context(|| format!("cannot create {}", host_dir.display()))?;
+                copy_tree(&fd_path(&mount_point), &host_dir).with_context(|| {
                     format!("cannot copy the image's contents of {}", volume.display())
                 })?;
             }
-            mount_bind(&held, at(&shown)).with_context(|| {
+            mount_bind(&host_dir, fd_path(&mount_point)).with_context(|| {
                 format!("cannot bind-mount the data directory {}", volume.display())
             })?;
         }
@@ -223,26 +227,26 @@ impl Container {
     }
 
     /// Executes the image's program. Returns only on error.
-    fn run(self) -> Result<i32> {
-        enter_root()?;
-        let account = Account::find(&self.user)?;
+    fn exec(self) -> Result<i32> {
+        pivot_into_rootfs()?;
+        let account = ContainerUser::resolve(&self.user)?;
         fs::create_dir_all(&self.folder).with_context(|| {
             format!("cannot create the working directory {}", self.folder.display())
         })?;
-        leave_rights();
-        account.become_it()?;
+        drop_capabilities();
+        account.switch_to()?;
         std::env::set_current_dir(&self.folder)
             .with_context(|| format!("cannot change to the directory {}", self.folder.display()))?;
-        let Some((program, words)) = self.run.split_first() else {
+        let Some((program, args)) = self.run.split_first() else {
             bail!("the container has no command to run")
         };
         let mut command = Command::new(program);
-        command.args(words).env_clear().env("HOME", &account.home).envs(&self.environment);
+        command.args(args).env_clear().env("HOME", &account.home).envs(&self.environment);
         // These variables describe the host, so do not pass them to the container.
-        let own = |(name, _): &(OsString, OsString)| {
+        let is_inherited = |(name, _): &(OsString, OsString)| {
             !["HOME", "PATH", "LANG"].iter().any(|it| name == it)
         };
-        command.envs(std::env::vars_os().filter(own));
+        command.envs(std::env::vars_os().filter(is_inherited));
         let error = command.exec();
         if error.kind() == std::io::ErrorKind::NotFound && Path::new(program).is_file() {
             bail!(
@@ -258,18 +262,18 @@ impl Container {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub(crate) fn enter_and_run(spec: &str) -> Result<i32> {
-    codec::from_json::<Container>(spec)
+pub(crate) fn exec_container(spec: &str) -> Result<i32> {
+    codec::from_json::<ContainerSpec>(spec)
         .context("cannot parse the container's launch settings")?
-        .run()
+        .exec()
 }
 
 /// Makes the container's file system the root of this process and detaches the old root.
-fn enter_root() -> Result<()> {
+fn pivot_into_rootfs() -> Result<()> {
     nix::sched::unshare(CloneFlags::CLONE_NEWNS).context("cannot create a mount namespace")?;
     mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
         .context("cannot make the mount tree private")?;
-    std::env::set_current_dir(Path::new(PLACE).join("root"))
+    std::env::set_current_dir(Path::new(STAGING_DIR).join("root"))
         .context("cannot change to the image's root directory")?;
     // This stacks the old root on top of the new one, from where it is unmounted (pivot_root(2)).
     nix::unistd::pivot_root(".", ".").context("cannot make the image the root file system")?;
@@ -278,57 +282,58 @@ fn enter_root() -> Result<()> {
 }
 
 /// Drops all capabilities but `CONTAINER_CAPABILITIES` from the bounding set.
-fn leave_rights() {
-    for right in (CapabilitySet::all() - RIGHTS).iter() {
+fn drop_capabilities() {
+    for capability in (CapabilitySet::all() - CONTAINER_CAPABILITIES).iter() {
         // Ignore capabilities that this kernel does not know.
-        let _ = rustix::thread::remove_capability_from_bounding_set(right);
+        let _ = rustix::thread::remove_capability_from_bounding_set(capability);
     }
 }
 
 /// Converts an absolute container path to one relative to the container's root.
-fn inside(path: &(impl AsRef<Path> + ?Sized)) -> &Path {
+fn relative_to_root(path: &(impl AsRef<Path> + ?Sized)) -> &Path {
     let path = path.as_ref();
     path.strip_prefix("/").unwrap_or(path)
 }
 
 /// Returns the `/proc/self/fd` path of an open file.
-fn at(file: &OwnedFd) -> PathBuf {
+fn fd_path(file: &OwnedFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 /// Recursively copies a directory's contents, preserving owners, modes and file modification times.
 /// Skips pipes, sockets and devices.
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    let about = |path: &Path, data: &fs::Metadata| -> std::io::Result<()> {
-        lchown(path, Some(data.uid()), Some(data.gid()))?;
-        if data.is_symlink() {
+fn copy_tree(from: &Path, to: &Path) -> Result<()> {
+    let copy_owner_and_mode = |path: &Path, metadata: &fs::Metadata| -> std::io::Result<()> {
+        lchown(path, Some(metadata.uid()), Some(metadata.gid()))?;
+        if metadata.is_symlink() {
             return Ok(());
         }
-        fs::set_permissions(path, fs::Permissions::from_mode(data.mode() & 0o7777))
+        fs::set_permissions(path, fs::Permissions::from_mode(metadata.mode() & 0o7777))
     };
     for entry in fs::read_dir(from).with_context(|| format!("cannot read {}", from.display()))? {
         let entry = entry.context("cannot read a directory")?;
         let (path, target) = (entry.path(), to.join(entry.file_name()));
-        let data = path.symlink_metadata().context("cannot read a file's metadata")?;
+        let metadata = path.symlink_metadata().context("cannot read a file's metadata")?;
         let fail = || format!("cannot copy {}", path.display());
-        if data.is_dir() {
+        if metadata.is_dir() {
             fs::create_dir(&target).with_context(fail)?;
-            copy(&path, &target)?;
+            copy_tree(&path, &target)?;
             continue;
-        } else if data.is_symlink() {
-            let leads = fs::read_link(&path).with_context(fail)?;
-            std::os::unix::fs::symlink(leads, &target).with_context(fail)?;
-        } else if data.is_file() {
+        } else if metadata.is_symlink() {
+            let link_target = fs::read_link(&path).with_context(fail)?;
+            std::os::unix::fs::symlink(link_target, &target).with_context(fail)?;
+        } else if metadata.is_file() {
             fs::copy(&path, &target).with_context(fail)?;
-            let times = data.modified().map(|time| fs::FileTimes::new().set_modified(time));
+            let times = metadata.modified().map(|time| fs::FileTimes::new().set_modified(time));
             let file = fs::File::options().write(true).open(&target).with_context(fail)?;
             times.and_then(|times| file.set_times(times)).with_context(fail)?;
         } else {
             continue;
         }
-        about(&target, &data).with_context(fail)?;
+        copy_owner_and_mode(&target, &metadata).with_context(fail)?;
     }
-    let data = fs::metadata(from)
+    let metadata = fs::metadata(from)
         .with_context(|| format!("cannot read the metadata of {}", from.display()))?;
-    about(to, &data).with_context(|| format!("cannot set the owner and mode of {}", to.display()))
+    copy_owner_and_mode(to, &metadata)
+        .with_context(|| format!("cannot set the owner and mode of {}", to.display()))
 }

@@ -24,19 +24,19 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use serde::{Deserialize, Serialize};
-use squall_nemeses::disk::whole::{self, Caught};
-use squall_nemeses::disk::{self, Caching, Disk, Rules, Served};
+use squall_nemeses::disk::syncfs::{self, SyncChannels};
+use squall_nemeses::disk::{self, DurabilityRules, ServedMount, SimulatedDisk, WriteCaching};
 use squall_nemeses::syscalls;
 use tracing::warn;
 
 /// How long a previous mount may linger after its node exits, while writing back mapped pages.
-const OLD_MOUNT_BOUND: Duration = Duration::from_secs(5);
-const LOOK_PAUSE: Duration = Duration::from_millis(1);
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(5);
+const UNMOUNT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The paths that a node's init process needs to mount its FUSE disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Door {
+pub struct DiskMountSpec {
     /// The socket over which the FUSE device is sent to the disk server.
     pub socket: PathBuf,
     /// The mount point.
@@ -44,15 +44,15 @@ pub struct Door {
 }
 
 /// An open FUSE device and server connection, held while the node's mount tree is being built.
-pub(super) struct Mounting<'a> {
-    door: &'a Door,
+pub(super) struct PendingDiskMount<'a> {
+    spec: &'a DiskMountSpec,
     device: OwnedFd,
     server: UnixStream,
 }
 
 /// Tries to open the FUSE device and returns why disks are unavailable, if they are. The result
 /// also holds in a sandbox, which has its creator's permissions.
-pub fn refusal() -> Option<String> {
+pub fn unavailable_reason() -> Option<String> {
     let refused = disk::open_device().err()?;
     Some(format!(
         "cannot mount the FUSE disks that disk faults need: {refused}; run `squall doctor` for \
@@ -61,11 +61,11 @@ pub fn refusal() -> Option<String> {
 }
 
 /// The FUSE disks of all nodes in a run.
-pub struct Disks {
-    nodes: LiteMap<String, (Disk, Door)>,
+pub struct NodeDisks {
+    nodes: LiteMap<String, (SimulatedDisk, DiskMountSpec)>,
 }
 
-impl Disks {
+impl NodeDisks {
     /// Creates a disk and its server thread for each `(node, object directory, data directory)`.
     /// `sockets` is a private directory for the servers' sockets.
     ///
@@ -74,48 +74,49 @@ impl Disks {
     pub fn open(
         nodes: &[(String, PathBuf, PathBuf)],
         sockets: &Path,
-        rules: Rules,
-    ) -> Result<Disks> {
+        rules: DurabilityRules,
+    ) -> Result<NodeDisks> {
         let open =
-            |(node, objects, data): &(String, PathBuf, PathBuf)| -> Result<(String, (Disk, Door))> {
-                let disk = Disk::open(objects, data, rules)?;
-                let door =
-                    Door { socket: sockets.join(format!("disk-{node}")), folder: data.clone() };
-                let listener = UnixListener::bind(&door.socket)
-                    .with_context(|| format!("cannot listen on {}", door.socket.display()))?;
+            |(node, objects, data): &(String, PathBuf, PathBuf)| -> Result<(String, (SimulatedDisk, DiskMountSpec))> {
+                let disk = SimulatedDisk::open(objects, data, rules)?;
+                let spec =
+                    DiskMountSpec { socket: sockets.join(format!("disk-{node}")), folder: data.clone() };
+                let listener = UnixListener::bind(&spec.socket)
+                    .with_context(|| format!("cannot listen on {}", spec.socket.display()))?;
                 let (served, name) = (disk.clone(), node.clone());
                 std::thread::Builder::new()
                     .name(format!("disk-{node}"))
-                    .spawn(move || serve_all(&name, &served, &listener))
+                    .spawn(move || serve_mounts(&name, &served, &listener))
                     .with_context(|| format!("cannot start the FUSE disk server for {node}"))?;
-                Ok((node.clone(), (disk, door)))
+                Ok((node.clone(), (disk, spec)))
             };
-        Ok(Disks { nodes: nodes.iter().map(open).collect::<Result<_>>()? })
+        Ok(NodeDisks { nodes: nodes.iter().map(open).collect::<Result<_>>()? })
     }
 
     /// Returns the disk of `node`, or `None` for an unknown node.
-    pub fn disk(&self, node: &str) -> Option<&Disk> {
+    pub fn disk(&self, node: &str) -> Option<&SimulatedDisk> {
         self.nodes.get(node).map(|(disk, _)| disk)
     }
 
     /// Returns the paths with which `node` mounts its disk, or `None` for an unknown node.
-    pub fn door(&self, node: &str) -> Option<&Door> {
-        self.nodes.get(node).map(|(_, door)| door)
+    pub fn mount_spec(&self, node: &str) -> Option<&DiskMountSpec> {
+        self.nodes.get(node).map(|(_, spec)| spec)
     }
 }
 
 /// Serves a node's successive mounts, one per start of the node.
-fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
-    let mut last: Option<Served> = None;
+fn serve_mounts(node: &str, disk: &SimulatedDisk, listener: &UnixListener) {
+    let mut last: Option<ServedMount> = None;
     for caller in listener.incoming() {
         let served = caller.context("accept").and_then(|caller| {
-            let (device, calls, forward) = receive(&caller)?;
-            wait_until_over(last.take())?;
-            let served = disk.serve(device, Caching::Through)?;
+            let (device, calls, forward) = receive_descriptors(&caller)?;
+            wait_for_unmount(last.take())?;
+            let served = disk.serve(device, WriteCaching::Through)?;
             match calls {
-                Some(calls) => {
-                    disk.heed_calls(Caught { calls, init: caller }, forward.map(UnixStream::from))?
-                }
+                Some(calls) => disk.handle_syscalls(
+                    SyncChannels { calls, init: caller },
+                    forward.map(UnixStream::from),
+                )?,
                 None => warn!(
                     node,
                     "cannot intercept `sync` and `syncfs` on this machine, so these calls will \
@@ -135,53 +136,53 @@ fn serve_all(node: &str, disk: &Disk, listener: &UnixListener) {
 }
 
 /// Waits for the previous mount to end; two mounts would cache the same data independently.
-fn wait_until_over(served: Option<Served>) -> Result<()> {
+fn wait_for_unmount(served: Option<ServedMount>) -> Result<()> {
     let Some(served) = served else { return Ok(()) };
-    let deadline = Instant::now() + OLD_MOUNT_BOUND;
+    let deadline = Instant::now() + UNMOUNT_TIMEOUT;
     while !served.is_over() {
         if Instant::now() > deadline {
             bail!(
                 "the node's FUSE disk is still mounted from its previous start, after a wait of \
                  {} ms",
-                OLD_MOUNT_BOUND.as_millis()
+                UNMOUNT_TIMEOUT.as_millis()
             );
         }
-        std::thread::sleep(LOOK_PAUSE);
+        std::thread::sleep(UNMOUNT_POLL_INTERVAL);
     }
     Ok(served.join()?)
 }
 
-impl<'a> Mounting<'a> {
+impl<'a> PendingDiskMount<'a> {
     /// Opens the device and connects to the server, while `/dev` and the sandbox's `/run` are
     /// visible.
-    pub(super) fn begin(door: &'a Door) -> Result<Mounting<'a>> {
-        Ok(Mounting {
-            door,
+    pub(super) fn prepare(spec: &'a DiskMountSpec) -> Result<PendingDiskMount<'a>> {
+        Ok(PendingDiskMount {
+            spec,
             device: disk::open_device()?,
-            server: UnixStream::connect(&door.socket)
-                .with_context(|| format!("cannot connect to {}", door.socket.display()))?,
+            server: UnixStream::connect(&spec.socket)
+                .with_context(|| format!("cannot connect to {}", spec.socket.display()))?,
         })
     }
 
     /// Mounts the disk in the finished mount tree; accesses block until the server takes over. The
     /// server also handles the `sync` calls of processes that this thread starts later. `clock` is
     /// the node's clock page, if it has one.
-    pub(super) fn finish(self, clock: Option<&Path>) -> Result<()> {
-        disk::mount(&self.device, &self.door.folder)?;
-        let asked = self
+    pub(super) fn mount(self, clock: Option<&Path>) -> Result<()> {
+        disk::mount(&self.device, &self.spec.folder)?;
+        let connection = self
             .server
             .try_clone()
             .context("cannot duplicate the connection to the FUSE disk server")?;
-        whole::write_back_when_asked(asked, self.door.folder.clone())?;
+        syncfs::spawn_write_back_thread(connection, self.spec.folder.clone())?;
         // The store also runs without interception; the server logs a warning then.
         let calls = syscalls::intercept(clock, true).ok().flatten();
         let calls = calls.into_iter().flat_map(|calls| [calls.listener, calls.forward]);
         // Sending closes our descriptors. If they stayed open, the mount would outlive its server.
-        send(&self.server, [self.device].into_iter().chain(calls).collect())
+        send_descriptors(&self.server, [self.device].into_iter().chain(calls).collect())
     }
 }
 
-fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
+fn send_descriptors(socket: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = SendAncillaryBuffer::new(&mut space);
     let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
@@ -191,17 +192,17 @@ fn send(through: &UnixStream, descriptors: Vec<OwnedFd>) -> Result<()> {
             descriptors.len()
         );
     }
-    sendmsg(through, &[IoSlice::new(&[1])], &mut buffer, SendFlags::empty())
+    sendmsg(socket, &[IoSlice::new(&[1])], &mut buffer, SendFlags::empty())
         .context("cannot send the FUSE device to the disk server")?;
     Ok(())
 }
 
 /// Receives the FUSE device and, if system calls can be intercepted, their listener and forwarding
 /// socket.
-fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedFd>)> {
+fn receive_descriptors(socket: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedFd>)> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut buffer = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(from, &mut [IoSliceMut::new(&mut [0])], &mut buffer, RecvFlags::CMSG_CLOEXEC)
+    recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut buffer, RecvFlags::CMSG_CLOEXEC)
         .context("cannot receive the FUSE device from the node")?;
     let mut descriptors = buffer.drain().flat_map(|message| match message {
         RecvAncillaryMessage::ScmRights(descriptors) => descriptors.collect(),
@@ -213,6 +214,10 @@ fn receive(from: &UnixStream) -> Result<(OwnedFd, Option<OwnedFd>, Option<OwnedF
     Ok((device, descriptors.next(), descriptors.next()))
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{DiskMountSpec as Door, NodeDisks as Disks, unavailable_reason as refusal};
+
 #[cfg(test)]
 mod tests {
     use std::fs::File;
@@ -221,12 +226,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_descriptor_goes_through_a_socket_and_its_absence_is_told() {
+    fn a_descriptor_is_passed_over_a_socket_and_eof_is_an_error() {
         let (here, there) = UnixStream::pair().unwrap();
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"the same file").unwrap();
-        send(&here, vec![file.try_clone().unwrap().into()]).unwrap();
-        let (received, other, _) = receive(&there).unwrap();
+        send_descriptors(&here, vec![file.try_clone().unwrap().into()]).unwrap();
+        let (received, other, _) = receive_descriptors(&there).unwrap();
         assert!(other.is_none());
         let mut received = File::from(received);
         received.rewind().unwrap();
@@ -234,6 +239,6 @@ mod tests {
         received.read_to_string(&mut text).unwrap();
         assert_eq!(text, "the same file");
         drop(here);
-        assert!(receive(&there).unwrap_err().to_string().contains("exited before"));
+        assert!(receive_descriptors(&there).unwrap_err().to_string().contains("exited before"));
     }
 }

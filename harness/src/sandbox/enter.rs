@@ -18,22 +18,22 @@ use anyhow::{Context, Result, bail};
 use nix::sched::CloneFlags;
 use nix::unistd::{getegid, geteuid};
 
-use super::mounts::{self, Tree};
-use crate::supervise::{Ended, Signals, spawn_unblocked};
+use super::mounts::{self, MountTreeSpec};
+use crate::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
 
 /// Number of IDs mapped when running as root; enough for all system accounts, including those of
 /// databases that require their own user.
 const MAPPED_IDS: u64 = 65_536;
 
 /// Prefix of the line with which the sandbox reports frozen nodes.
-const HELD: &str = "held ";
+const HELD_PREFIX: &str = "held ";
 
 /// Limit on the sandbox's total output (frozen nodes and an error message).
-const SAID_BYTES_MAX: u64 = 1 << 20;
+const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
 /// Options for the process inside the sandbox that are not part of the plan
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Orders {
+pub struct SandboxArgs {
     /// Stop at the first violation and keep the nodes frozen for this many milliseconds
     #[arg(long)]
     pub hold_ms: Option<u64>,
@@ -46,24 +46,24 @@ pub struct Orders {
 }
 
 /// The parent process's handle to a running sandbox.
-pub struct Guardian {
+pub struct SandboxHandle {
     child: Child,
     /// The sandbox's stdin. EOF on it tells the sandbox that this process has died.
     lifeline: ChildStdin,
     /// Thread that reads the sandbox's output and returns its error message.
     listener: JoinHandle<String>,
-    signals: Signals,
+    signals: SignalReceiver,
 }
 
 /// How a sandbox exited.
-pub struct Left {
+pub struct SandboxExit {
     /// The exit status, and whether a stop was requested.
-    pub ended: Ended,
+    pub ended: ChildExit,
     /// The sandbox's final error message; empty if there was none.
     pub last_words: String,
 }
 
-impl Guardian {
+impl SandboxHandle {
     /// Starts `squall __inside DIR` as PID 1 of new namespaces. The caller must be single-threaded.
     ///
     /// If `args` sets `hold_ms`, the run freezes its nodes at the first violation. `on_held` is
@@ -72,33 +72,39 @@ impl Guardian {
     ///
     /// # Errors
     /// If the namespaces cannot be created. The message gives the cause and a remedy.
-    pub fn launch(folder: &Path, orders: &Orders, on_held: fn(&str, u32)) -> Result<Guardian> {
-        let signals = Signals::take()?;
-        let chain = match start(folder, orders, true)? {
-            Start::Entered(chain) => chain,
-            Start::Refused(why) if geteuid().is_root() => match start(folder, orders, false)? {
-                Start::Entered(chain) => chain,
-                Start::Refused(again) => {
-                    bail!(
-                        "cannot create namespaces: {why}; a retry without a user namespace also \
+    pub fn launch(
+        run_dir: &Path,
+        args: &SandboxArgs,
+        on_held: fn(&str, u32),
+    ) -> Result<SandboxHandle> {
+        let signals = SignalReceiver::install()?;
+        let chain = match spawn_enter_process(run_dir, args, true)? {
+            EnterOutcome::Entered(chain) => chain,
+            EnterOutcome::Refused(why) if geteuid().is_root() => {
+                match spawn_enter_process(run_dir, args, false)? {
+                    EnterOutcome::Entered(chain) => chain,
+                    EnterOutcome::Refused(again) => {
+                        bail!(
+                            "cannot create namespaces: {why}; a retry without a user namespace also \
                          failed: {again}; run `squall doctor` for the commands that fix this"
-                    )
+                        )
+                    }
                 }
-            },
-            Start::Refused(why) => {
+            }
+            EnterOutcome::Refused(why) => {
                 bail!(
                     "cannot create a user namespace: {why}; run `squall doctor` for the commands \
                      that fix this"
                 )
             }
         };
-        let Chain { child, lifeline, answers } = chain;
+        let EnterProcess { child, lifeline, output } = chain;
         let pid = child.id();
         let listener = std::thread::Builder::new()
             .name("listener".into())
-            .spawn(move || listen(answers, |held| on_held(held, pid)))
+            .spawn(move || read_sandbox_output(output, |held| on_held(held, pid)))
             .context("cannot start the thread that listens to the sandbox")?;
-        Ok(Guardian { child, lifeline, listener, signals })
+        Ok(SandboxHandle { child, lifeline, listener, signals })
     }
 
     /// Waits for the sandbox to exit. The first SIGINT, SIGTERM or SIGHUP requests a stop, and the
@@ -106,7 +112,7 @@ impl Guardian {
     ///
     /// # Errors
     /// If waiting for the process fails.
-    pub fn wait(mut self) -> Result<Left> {
+    pub fn wait(mut self) -> Result<SandboxExit> {
         let lifeline = &mut self.lifeline;
         let ended = self.signals.wait_for(&mut self.child, |_| {
             // A broken pipe means that the sandbox is already exiting.
@@ -114,43 +120,47 @@ impl Guardian {
         })?;
         // The pipe is closed, so the listener has finished. If it panicked, that has been reported.
         let last_words = self.listener.join().unwrap_or_default();
-        Ok(Left { ended, last_words })
+        Ok(SandboxExit { ended, last_words })
     }
 }
 
 /// Reads the sandbox's output until EOF. Returns the last line that is not a `held` report: the
 /// error message, or an empty string if there is none.
-fn listen(answers: BufReader<ChildStdout>, on_held: impl Fn(&str)) -> String {
-    let mut last_words = String::new();
-    for line in answers.take(SAID_BYTES_MAX).lines().map_while(Result::ok) {
-        match line.strip_prefix(HELD) {
+fn read_sandbox_output(output: BufReader<ChildStdout>, on_held: impl Fn(&str)) -> String {
+    let mut last_message = String::new();
+    for line in output.take(OUTPUT_BYTES_MAX).lines().map_while(Result::ok) {
+        match line.strip_prefix(HELD_PREFIX) {
             Some(held) => on_held(held),
-            None => last_words = line,
+            None => last_message = line,
         }
     }
-    last_words.trim().to_owned()
+    last_message.trim().to_owned()
 }
 
 /// The `squall __enter` process and its pipes.
-struct Chain {
+struct EnterProcess {
     child: Child,
     lifeline: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    output: BufReader<ChildStdout>,
 }
 
-enum Start {
-    Entered(Chain),
+enum EnterOutcome {
+    Entered(EnterProcess),
     Refused(String),
 }
 
-fn start(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<Start> {
+fn spawn_enter_process(
+    run_dir: &Path,
+    args: &SandboxArgs,
+    user_namespace: bool,
+) -> Result<EnterOutcome> {
     let root = geteuid().is_root();
     let mut command = Command::new("/proc/self/exe");
     command
         .arg("__enter")
         .args(user_namespace.then_some("--user-namespace"))
-        .args(orders.arguments())
-        .arg(folder)
+        .args(args.to_argv())
+        .arg(run_dir)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         // Use a separate process group, so that Ctrl-C reaches only the parent, which stops the run
@@ -158,20 +168,20 @@ fn start(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<Start> 
         .process_group(0);
     let mut child = spawn_unblocked(&mut command).context("cannot start the sandbox process")?;
     let mut lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
-    let mut answers = BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"));
-    let mut answer = String::new();
-    answers.read_line(&mut answer).context("cannot read the response of the sandbox process")?;
-    match answer.trim_end().split_once(' ').unwrap_or((answer.trim_end(), "")) {
+    let mut output = BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"));
+    let mut response = String::new();
+    output.read_line(&mut response).context("cannot read the response of the sandbox process")?;
+    match response.trim_end().split_once(' ').unwrap_or((response.trim_end(), "")) {
         ("unshared", _) => {
             if user_namespace && root {
                 map_root_ids(child.id())?;
             }
             lifeline.write_all(b"go\n").context("cannot resume the sandbox process")?;
-            Ok(Start::Entered(Chain { child, lifeline, answers }))
+            Ok(EnterOutcome::Entered(EnterProcess { child, lifeline, output }))
         }
         (_, why) => {
             child.wait().context("cannot wait for the failed sandbox process")?;
-            Ok(Start::Refused(if why.is_empty() {
+            Ok(EnterOutcome::Refused(if why.is_empty() {
                 "the sandbox process exited unexpectedly".into()
             } else {
                 why.into()
@@ -180,8 +190,8 @@ fn start(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<Start> 
     }
 }
 
-impl Orders {
-    fn arguments(&self) -> impl Iterator<Item = String> {
+impl SandboxArgs {
+    fn to_argv(&self) -> impl Iterator<Item = String> {
         let hold = self.hold_ms.map(|hold_ms| format!("--hold-ms={hold_ms}"));
         let provided = self.provided.as_ref().map(|provided| format!("--provided={provided}"));
         let examine = self.examine.then(|| "--examine".to_owned());
@@ -195,7 +205,7 @@ fn map_root_ids(pid: u32) -> Result<()> {
     for map in ["uid_map", "gid_map"] {
         let own = fs::read_to_string(format!("/proc/self/{map}"))
             .with_context(|| format!("cannot read this process's {map}"))?;
-        fs::write(format!("/proc/{pid}/{map}"), same_ids(&own))
+        fs::write(format!("/proc/{pid}/{map}"), identity_id_map(&own))
             .with_context(|| format!("cannot write the sandbox's {map}"))?;
     }
     Ok(())
@@ -203,8 +213,8 @@ fn map_root_ids(pid: u32) -> Result<()> {
 
 /// Builds an identity map for the ID ranges in `own_map`, one line per range as the kernel
 /// requires.
-fn same_ids(own: &str) -> String {
-    let ranges = own.lines().filter_map(|line| {
+fn identity_id_map(own_map: &str) -> String {
+    let ranges = own_map.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().map(str::parse::<u64>);
         let (first, count) = (fields.next()?.ok()?, fields.nth(1)?.ok()?);
         let count = count.min(MAPPED_IDS.saturating_sub(first));
@@ -218,8 +228,8 @@ fn same_ids(own: &str) -> String {
 ///
 /// # Errors
 /// If a step fails. A refused `unshare` is instead reported to the parent as `refused`.
-pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32> {
-    seal_descriptors().context("cannot mark inherited file descriptors close-on-exec")?;
+pub fn enter(run_dir: &Path, args: &SandboxArgs, user_namespace: bool) -> Result<i32> {
+    mark_descriptors_cloexec().context("cannot mark inherited file descriptors close-on-exec")?;
     let mut flags = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWNET
         | CloneFlags::CLONE_NEWPID
@@ -230,7 +240,7 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
         flags |= CloneFlags::CLONE_NEWUSER;
     }
     if let Err(error) = nix::sched::unshare(flags) {
-        answer(&format!("refused unshare: {}", error.desc()))?;
+        send_to_parent(&format!("refused unshare: {}", error.desc()))?;
         return Ok(1);
     }
     // Must follow `unshare`: becoming root of a new user namespace may clear the death signal.
@@ -240,32 +250,32 @@ pub fn enter(folder: &Path, orders: &Orders, user_namespace: bool) -> Result<i32
             .and_then(|()| fs::write("/proc/self/uid_map", format!("0 {uid} 1\n")))
             .and_then(|()| fs::write("/proc/self/gid_map", format!("0 {gid} 1\n")));
         if let Err(error) = mapped {
-            answer(&format!("refused cannot map user IDs: {error}"))?;
+            send_to_parent(&format!("refused cannot map user IDs: {error}"))?;
             return Ok(1);
         }
     }
-    answer("unshared")?;
-    if !heard_go() {
+    send_to_parent("unshared")?;
+    if !wait_for_go() {
         return Ok(1); // the parent died before mapping the IDs
     }
     let mut inside = Command::new("/proc/self/exe")
         .arg("__inside")
-        .args(orders.arguments())
-        .arg(folder)
+        .args(args.to_argv())
+        .arg(run_dir)
         .spawn()
         .context("cannot start the sandbox's init process")?;
     let status = inside.wait().context("cannot wait for the sandbox's init process")?;
-    Ok(super::place::mirror(status))
+    Ok(super::launch::shell_exit_code(status))
 }
 
 /// Reads `go\n` unbuffered, because later input (`stop`) is meant for PID 1. Returns `false` on
 /// EOF.
-fn heard_go() -> bool {
+fn wait_for_go() -> bool {
     let mut byte = [0u8; 1];
     (0..3).all(|_| matches!(nix::unistd::read(std::io::stdin().as_fd(), &mut byte), Ok(1)))
 }
 
-fn answer(text: &str) -> Result<()> {
+fn send_to_parent(text: &str) -> Result<()> {
     let mut stdout = std::io::stdout().lock();
     stdout
         .write_all(text.as_bytes())
@@ -277,7 +287,7 @@ fn answer(text: &str) -> Result<()> {
 /// Marks all descriptors except stdin, stdout and stderr close-on-exec, so that inherited ones (a
 /// CI pipe, an editor's socket) do not leak into nodes.
 #[allow(unsafe_code, reason = "no safe wrapper exists for close_range(2)")]
-fn seal_descriptors() -> std::io::Result<()> {
+fn mark_descriptors_cloexec() -> std::io::Result<()> {
     // SAFETY: with CLOSE_RANGE_CLOEXEC the call closes nothing and touches no memory; it only sets
     // a flag on descriptors.
     let result =
@@ -295,15 +305,15 @@ pub fn die_with_parent() -> Result<()> {
 }
 
 /// Sends the sandbox's fatal error message to the parent process, as a single line.
-pub fn say_last_words(words: &str) {
+pub fn report_fatal_error(message: &str) {
     // If the parent is gone, the message is not needed.
-    let _ = answer(&words.replace('\n', " "));
+    let _ = send_to_parent(&message.replace('\n', " "));
 }
 
 /// Tells the parent process that the nodes are frozen. `held` is their one-line description.
-pub fn say_held(held: &str) {
+pub fn report_frozen_nodes(held: &str) {
     // If the parent is gone, this process is about to be killed anyway.
-    let _ = answer(&format!("{HELD}{held}"));
+    let _ = send_to_parent(&format!("{HELD_PREFIX}{held}"));
 }
 
 /// Initialises the sandbox's PID 1 (`squall __inside`) before it starts any thread. Sets the parent
@@ -311,19 +321,26 @@ pub fn say_held(held: &str) {
 ///
 /// # Errors
 /// The error names the step that failed.
-pub fn settle(folder: &Path, binaries: &[PathBuf], open: &[PathBuf]) -> Result<()> {
+pub fn init_sandbox(run_dir: &Path, binaries: &[PathBuf], writable_dirs: &[PathBuf]) -> Result<()> {
     die_with_parent()?;
     let squall = fs::read_link("/proc/self/exe").context("cannot locate the running executable")?;
-    mounts::build(&Tree {
-        writable: folder,
+    mounts::build_mount_tree(&MountTreeSpec {
+        writable: run_dir,
         squall: &squall,
-        open,
+        also_writable: writable_dirs,
         files: binaries,
-        close: None,
-        kept: &[],
-        bare_devices: false,
+        make_read_only: None,
+        persistent_scratch: &[],
+        minimal_dev: false,
     })
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    SandboxArgs as Orders, SandboxExit as Left, SandboxHandle as Guardian, init_sandbox as settle,
+    report_fatal_error as say_last_words, report_frozen_nodes as say_held,
+};
 
 #[cfg(test)]
 mod tests {
@@ -331,8 +348,8 @@ mod tests {
 
     #[test]
     fn ids_are_mapped_to_themselves_range_by_range() {
-        assert_eq!(same_ids("         0          0 4294967295\n"), "0 0 65536\n");
-        assert_eq!(same_ids("0 1001 1\n1 100000 65535\n"), "0 0 1\n1 1 65535\n");
-        assert_eq!(same_ids("0 1001 1\n70000 1 9\n"), "0 0 1\n");
+        assert_eq!(identity_id_map("         0          0 4294967295\n"), "0 0 65536\n");
+        assert_eq!(identity_id_map("0 1001 1\n1 100000 65535\n"), "0 0 1\n1 1 65535\n");
+        assert_eq!(identity_id_map("0 1001 1\n70000 1 9\n"), "0 0 1\n");
     }
 }

@@ -18,22 +18,22 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting;
-use squall_nemeses::limits::{Controller, Groups, NodeGroup, load};
+use squall_nemeses::limits::{CgroupController, NodeCgroup, RunCgroups, load};
 
-use super::mounts::SQUALL;
+use super::mounts::SQUALL_PATH;
 use crate::codec;
 use crate::parse::fault::fault_info;
 use crate::supervise::spawn_unblocked;
 
 /// Timeout for a dead sandbox's cgroups to become empty, which takes about 100 ms under load.
-const REMOVE_BOUND: Duration = Duration::from_secs(20);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Host resources that the parent process provides to the sandbox, passed as a JSON argument.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Provided {
+pub struct HostResources {
     /// The run's cgroups.
-    pub groups: Groups,
+    pub groups: RunCgroups,
     /// Fault kinds that this machine cannot inject, with reasons. The schedule runs without them.
     pub left_out: BTreeMap<String, String>,
     /// Why FUSE disks are unavailable, if the plan needs them and they are.
@@ -41,30 +41,31 @@ pub struct Provided {
     pub no_disks: Option<String>,
 }
 
-impl Provided {
+impl HostResources {
     /// Returns the cgroup directories, which must be writable in the sandbox.
-    pub fn folders(&self) -> Vec<PathBuf> {
-        self.groups.folders.values().map(|folder| folder.path.clone()).collect()
+    pub fn cgroup_dirs(&self) -> Vec<PathBuf> {
+        self.groups.folders.values().map(|dir| dir.path.clone()).collect()
     }
 }
 
 /// Handle to the process that creates and removes a run's cgroups.
-pub struct Keeper {
+pub struct CgroupKeeper {
     child: Child,
     /// The keeper's stdin. Closing it makes the keeper remove the cgroups.
     lifeline: ChildStdin,
-    provided: Provided,
+    resources: HostResources,
 }
 
-impl Keeper {
+impl CgroupKeeper {
     /// Starts the keeper process, or returns `None` if none of the fault `kinds` needs a cgroup.
     ///
     /// # Errors
     /// If the process cannot be started or does not respond. Unavailable cgroups are not an error;
     /// see [`CgroupKeeper::provided`].
-    pub fn start(kinds: &BTreeSet<&str>, run: &str) -> Result<Option<Keeper>> {
-        let needed: BTreeMap<&str, Controller> =
-            sorting::map(kinds.iter().filter_map(|&kind| Some((kind, controller(kind)?))));
+    pub fn start(kinds: &BTreeSet<&str>, run: &str) -> Result<Option<CgroupKeeper>> {
+        let needed: BTreeMap<&str, CgroupController> = sorting::collect_map(
+            kinds.iter().filter_map(|&kind| Some((kind, required_controller(kind)?))),
+        );
         if needed.is_empty() {
             return Ok(None);
         }
@@ -79,14 +80,14 @@ impl Keeper {
         let mut child = spawn_unblocked(&mut command)
             .context("cannot start the process that manages the run's cgroups")?;
         let lifeline = child.stdin.take().expect("stdin was asked to be a pipe");
-        let mut said = String::new();
+        let mut json = String::new();
         BufReader::new(child.stdout.take().expect("stdout was asked to be a pipe"))
-            .read_line(&mut said)
+            .read_line(&mut json)
             .context("cannot read the response of the process that manages the run's cgroups")?;
-        let groups: Groups = codec::from_json(&said).map_err(|_| {
+        let groups: RunCgroups = codec::from_json(&json).map_err(|_| {
             anyhow!("the process that manages the run's cgroups exited unexpectedly")
         })?;
-        let refused = |(kind, controller): (&str, Controller)| {
+        let refused = |(kind, controller): (&str, CgroupController)| {
             let why = groups.refused.get(&controller)?;
             Some((
                 kind.to_owned(),
@@ -97,16 +98,16 @@ impl Keeper {
             ))
         };
         let left_out = needed.into_iter().filter_map(refused).collect();
-        Ok(Some(Keeper {
+        Ok(Some(CgroupKeeper {
             child,
             lifeline,
-            provided: Provided { groups, left_out, no_disks: None },
+            resources: HostResources { groups, left_out, no_disks: None },
         }))
     }
 
     /// Returns the created cgroups and the fault kinds for which none could be created.
-    pub fn provided(&self) -> &Provided {
-        &self.provided
+    pub fn provided(&self) -> &HostResources {
+        &self.resources
     }
 
     /// Removes the cgroups, which must be empty by now, and waits for the keeper to exit.
@@ -129,7 +130,7 @@ impl Keeper {
 }
 
 /// Returns the cgroup controller that a fault kind needs, if any.
-fn controller(kind: &str) -> Option<Controller> {
+fn required_controller(kind: &str) -> Option<CgroupController> {
     fault_info(kind).ok()?.controller()
 }
 
@@ -137,29 +138,29 @@ fn controller(kind: &str) -> Option<Controller> {
 ///
 /// # Errors
 /// If the cgroup hierarchy cannot be found or the cgroups cannot be removed.
-pub fn keep(run: &str) -> Result<i32> {
-    let groups = Groups::create(run).context("cannot locate the cgroup hierarchy")?;
-    let said = codec::json(&groups);
+pub fn run_keeper(run: &str) -> Result<i32> {
+    let groups = RunCgroups::create(run).context("cannot locate the cgroup hierarchy")?;
+    let json = codec::to_json(&groups);
     let mut stdout = std::io::stdout().lock();
     // If the parent is already gone, the read below returns at once.
-    let _ = writeln!(stdout, "{said}").and_then(|()| stdout.flush());
+    let _ = writeln!(stdout, "{json}").and_then(|()| stdout.flush());
     // Blocks until the parent closes the pipe or dies.
     let _ = std::io::stdin().read_to_end(&mut Vec::new());
-    groups.remove(REMOVE_BOUND)?;
+    groups.remove(REMOVE_TIMEOUT)?;
     Ok(0)
 }
 
 /// Returns a command that spins in a node's cgroup and prints the CPU time it got, in microseconds.
-pub fn burner(group: &NodeGroup) -> Command {
-    let mut command = Command::new(SQUALL);
-    command.env_clear().arg("__burn").args(group.doors());
+pub fn cpu_burner_command(group: &NodeCgroup) -> Command {
+    let mut command = Command::new(SQUALL_PATH);
+    command.env_clear().arg("__burn").args(group.procs_files());
     command
 }
 
 /// Returns a command that allocates memory in a node's cgroup until it is killed.
-pub fn hog(group: &NodeGroup, bytes: u64) -> Command {
-    let mut command = Command::new(SQUALL);
-    command.env_clear().arg("__hog").arg(bytes.to_string()).args(group.doors());
+pub fn memory_hog_command(group: &NodeCgroup, bytes: u64) -> Command {
+    let mut command = Command::new(SQUALL_PATH);
+    command.env_clear().arg("__hog").arg(bytes.to_string()).args(group.procs_files());
     command
 }
 
@@ -167,7 +168,14 @@ pub fn hog(group: &NodeGroup, bytes: u64) -> Command {
 ///
 /// # Errors
 /// If the process cannot join the cgroup.
-pub fn burn(doors: &[PathBuf]) -> Result<u64> {
-    let got = load::burn(doors, load::BURN)?;
+pub fn burn(procs_files: &[PathBuf]) -> Result<u64> {
+    let got = load::burn(procs_files, load::BURN_DURATION)?;
     Ok(u64::try_from(got.as_micros()).unwrap_or(u64::MAX))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CgroupKeeper as Keeper, HostResources as Provided, cpu_burner_command as burner,
+    memory_hog_command as hog, run_keeper as keep,
+};

@@ -23,15 +23,21 @@ mod account;
 pub(crate) mod container;
 pub mod disks;
 pub mod enter;
+pub mod exposed;
 pub mod groups;
+pub mod launch;
 mod mounts;
 pub mod network;
 pub mod overlay;
 pub mod pids;
-pub mod place;
 pub(crate) mod scratch;
-pub mod shown;
 pub mod time;
 pub mod user;
 
-pub use network::{Address, Star};
+pub use network::{NetworkEndpoint, SandboxNetwork};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    NetworkEndpoint as Address, SandboxNetwork as Star, exposed as shown, launch as place,
+};

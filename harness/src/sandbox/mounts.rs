@@ -19,40 +19,40 @@ use rustix::io::Errno;
 use rustix::mount::{self, MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags};
 use squall_checker::sorting;
 
-use super::shown::scratch_of;
+use super::exposed::containing_scratch_dir;
 
 /// Path of the `squall` binary in the sandbox. It is a copy, because a bind mount cannot be cloned
 /// once its file is unlinked, as happens in a rebuild during the run.
-pub(super) const SQUALL: &str = "/run/squall/squall";
+pub(super) const SQUALL_PATH: &str = "/run/squall/squall";
 
 /// A hard link to the binary whose name marks it as a launcher, which clock faults trace through.
-pub(super) const STARTER: &str = "/run/squall/squall-start";
+pub(super) const LAUNCHER_PATH: &str = "/run/squall/squall-start";
 
 /// Directories that get a private tmpfs, so that nodes share them with neither each other nor the
 /// host.
-pub(super) const SCRATCH: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
+pub(super) const SCRATCH_DIRS: [&str; 3] = ["/tmp", "/run", "/dev/shm"];
 
 /// Devices that programs expect and that expose nothing about the host.
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 
 /// Describes the mount tree of a sandbox or node.
-pub(super) struct Tree<'a> {
+pub(super) struct MountTreeSpec<'a> {
     /// The main writable host directory.
     pub(super) writable: &'a Path,
     /// The binary to copy to [`SQUALL_PATH`].
     pub(super) squall: &'a Path,
     /// Additional host directories that stay writable.
-    pub(super) open: &'a [PathBuf],
+    pub(super) also_writable: &'a [PathBuf],
     /// Files and directories, such as the system's programs, that stay reachable at their own
     /// paths, read-only.
     pub(super) files: &'a [PathBuf],
     /// A currently writable directory to make read-only, except for `writable`.
-    pub(super) close: Option<&'a Path>,
+    pub(super) make_read_only: Option<&'a Path>,
     /// Host directories to mount on entries of [`SCRATCH_DIRS`] instead of a fresh tmpfs.
-    pub(super) kept: &'a [(&'static str, PathBuf)],
+    pub(super) persistent_scratch: &'a [(&'static str, PathBuf)],
     /// Whether `/dev` contains only [`DEVICES`]. A read-only mount does not stop root from writing
     /// to a device.
-    pub(super) bare_devices: bool,
+    pub(super) minimal_dev: bool,
 }
 
 /// Makes the caller's mount namespace private and read-only as `spec` describes, with a fresh
@@ -61,23 +61,31 @@ pub(super) struct Tree<'a> {
 /// # Errors
 /// The error names the step and path. `EPERM` in the first step means that the user namespace has
 /// no capabilities (AppArmor).
-pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
+pub(super) fn build_mount_tree(spec: &MountTreeSpec<'_>) -> Result<()> {
     mount::mount_change("/", MountPropagationFlags::REC | MountPropagationFlags::PRIVATE)
         .context("cannot make the mount tree private")?;
-    let folder = detach(tree.writable)?;
-    let open =
-        tree.open.iter().map(|path| Ok((path, detach(path)?))).collect::<Result<Vec<_>>>()?;
-    let kept = tree.kept.iter().map(|(seen, path)| Ok((*seen, detach(path)?)));
+    let writable = clone_mount(spec.writable)?;
+    let open = spec
+        .also_writable
+        .iter()
+        .map(|path| Ok((path, clone_mount(path)?)))
+        .collect::<Result<Vec<_>>>()?;
+    let kept = spec
+        .persistent_scratch
+        .iter()
+        .map(|(mount_point, path)| Ok((*mount_point, clone_mount(path)?)));
     let kept = kept.collect::<Result<Vec<_>>>()?;
-    let mut squall = File::open(tree.squall)
-        .with_context(|| format!("cannot open {}", tree.squall.display()))?;
-    let devices = if tree.bare_devices { detach_devices()? } else { Vec::new() };
+    let mut squall = File::open(spec.squall)
+        .with_context(|| format!("cannot open {}", spec.squall.display()))?;
+    let devices = if spec.minimal_dev { detach_devices()? } else { Vec::new() };
     // The set removes duplicate paths.
     let reachable: BTreeSet<&PathBuf> =
-        sorting::set(tree.files.iter().filter(|file| covered(file)));
-    let reachable =
-        reachable.into_iter().map(|file| Ok((file, detach(file)?))).collect::<Result<Vec<_>>>()?;
-    let (folders, files): (Vec<_>, Vec<_>) =
+        sorting::collect_set(spec.files.iter().filter(|file| is_hidden_by_scratch(file)));
+    let reachable = reachable
+        .into_iter()
+        .map(|file| Ok((file, clone_mount(file)?)))
+        .collect::<Result<Vec<_>>>()?;
+    let (dirs, files): (Vec<_>, Vec<_>) =
         reachable.into_iter().partition(|(path, _)| path.is_dir());
 
     mount::mount(
@@ -88,12 +96,12 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         None,
     )
     .context("cannot mount a fresh /proc (run `squall doctor` to see what is required)")?;
-    if tree.bare_devices {
+    if spec.minimal_dev {
         attach_devices(&devices)?;
     }
-    for path in SCRATCH.iter().filter(|path| Path::new(path).is_dir()) {
-        if let Some((_, detached)) = kept.iter().find(|(seen, _)| seen == path) {
-            attach(detached, Path::new(path))?;
+    for path in SCRATCH_DIRS.iter().filter(|path| Path::new(path).is_dir()) {
+        if let Some((_, detached)) = kept.iter().find(|(mount_point, _)| mount_point == path) {
+            attach_mount(detached, Path::new(path))?;
             continue;
         }
         mount::mount(
@@ -105,25 +113,25 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         )
         .with_context(|| format!("cannot mount a tmpfs on {path}"))?;
     }
-    if let Some(closed) = tree.close.filter(|path| !covered(path)) {
+    if let Some(closed) = spec.make_read_only.filter(|path| !is_hidden_by_scratch(path)) {
         set_read_only(closed, true, true)?;
     }
     set_read_only(Path::new("/"), true, true)?;
     for path in
-        SCRATCH.iter().map(Path::new).filter(|path| path.is_dir()).chain([Path::new("/proc")])
+        SCRATCH_DIRS.iter().map(Path::new).filter(|path| path.is_dir()).chain([Path::new("/proc")])
     {
         set_read_only(path, false, false)?;
     }
 
     // Attach these first, because the writable directory may be inside one of them.
-    for (path, detached) in &folders {
-        attach_folder(detached, path)?;
+    for (path, detached) in &dirs {
+        attach_dir(detached, path)?;
         set_read_only(path, true, true)?;
     }
-    attach_folder(&folder, tree.writable)?;
-    set_read_only(tree.writable, false, false)?;
+    attach_dir(&writable, spec.writable)?;
+    set_read_only(spec.writable, false, false)?;
     for (path, detached) in &open {
-        attach(detached, path)?;
+        attach_mount(detached, path)?;
         set_read_only(path, false, false)?;
     }
     copy_program(&mut squall)?;
@@ -131,11 +139,11 @@ pub(super) fn build(tree: &Tree<'_>) -> Result<()> {
         attach_file(detached, path)?;
         set_read_only(path, true, false)?;
     }
-    guard_proc()
+    protect_proc()
 }
 
 fn detach_devices() -> Result<Vec<(&'static str, OwnedFd)>> {
-    DEVICES.iter().map(|name| Ok((*name, detach(&Path::new("/dev").join(name))?))).collect()
+    DEVICES.iter().map(|name| Ok((*name, clone_mount(&Path::new("/dev").join(name))?))).collect()
 }
 
 fn attach_devices(devices: &[(&str, OwnedFd)]) -> Result<()> {
@@ -160,24 +168,25 @@ fn attach_devices(devices: &[(&str, OwnedFd)]) -> Result<()> {
 }
 
 fn copy_program(program: &mut File) -> Result<()> {
-    let to = Path::new(SQUALL);
+    let to = Path::new(SQUALL_PATH);
     fs::create_dir_all(to.parent().expect("the path has a folder"))
-        .with_context(|| format!("cannot create the directory for {SQUALL}"))?;
+        .with_context(|| format!("cannot create the directory for {SQUALL_PATH}"))?;
     let mut copy = OpenOptions::new()
         .write(true)
         .create_new(true)
         .mode(0o755)
         .open(to)
-        .with_context(|| format!("cannot create {SQUALL}"))?;
+        .with_context(|| format!("cannot create {SQUALL_PATH}"))?;
     std::io::copy(program, &mut copy)
-        .with_context(|| format!("cannot copy the executable to {SQUALL}"))?;
-    fs::hard_link(to, STARTER).with_context(|| format!("cannot create the link {STARTER}"))
+        .with_context(|| format!("cannot copy the executable to {SQUALL_PATH}"))?;
+    fs::hard_link(to, LAUNCHER_PATH)
+        .with_context(|| format!("cannot create the link {LAUNCHER_PATH}"))
 }
 
 /// Makes the parts of `/proc` that affect the host read-only. Real root is mapped to itself, so
 /// file ownership alone would let a node write to them. (`/proc/sys/net` belongs to the network
 /// namespace and is configured earlier.)
-fn guard_proc() -> Result<()> {
+fn protect_proc() -> Result<()> {
     for path in
         ["/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs", "/proc/acpi", "/proc/scsi"]
     {
@@ -190,17 +199,17 @@ fn guard_proc() -> Result<()> {
 }
 
 /// Makes `/proc/sys` read-only. Done only for nodes, as the harness still needs `/proc/sys/net`.
-pub(super) fn guard_sysctls() -> Result<()> {
+pub(super) fn protect_sysctls() -> Result<()> {
     mount::mount_bind("/proc/sys", "/proc/sys").context("cannot bind-mount /proc/sys")?;
     set_read_only(Path::new("/proc/sys"), true, false)
 }
 
 /// Returns whether a scratch tmpfs hides the host's `path`.
-fn covered(path: &Path) -> bool {
-    scratch_of(path).is_some()
+fn is_hidden_by_scratch(path: &Path) -> bool {
+    containing_scratch_dir(path).is_some()
 }
 
-fn detach(path: &Path) -> Result<OwnedFd> {
+fn clone_mount(path: &Path) -> Result<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let cloned = match mount::open_tree(CWD, path, flags) {
         // A user namespace may not uncover what the host's mounts hide (mount_namespaces(7)), so
@@ -211,16 +220,16 @@ fn detach(path: &Path) -> Result<OwnedFd> {
     cloned.with_context(|| format!("cannot clone the mount of {}", path.display()))
 }
 
-fn attach(tree: &OwnedFd, path: &Path) -> Result<()> {
+fn attach_mount(tree: &OwnedFd, path: &Path) -> Result<()> {
     mount::move_mount(tree.as_fd(), "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
         .with_context(|| format!("cannot attach a mount at {}", path.display()))
 }
 
-fn attach_folder(tree: &OwnedFd, path: &Path) -> Result<()> {
-    if covered(path) {
+fn attach_dir(tree: &OwnedFd, path: &Path) -> Result<()> {
+    if is_hidden_by_scratch(path) {
         fs::create_dir_all(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
-    attach(tree, path)
+    attach_mount(tree, path)
 }
 
 fn attach_file(tree: &OwnedFd, path: &Path) -> Result<()> {
@@ -232,7 +241,7 @@ fn attach_file(tree: &OwnedFd, path: &Path) -> Result<()> {
     if !path.exists() {
         File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
-    attach(tree, path)
+    attach_mount(tree, path)
 }
 
 /// Sets or clears read-only on the mount at `path`, and on all mounts below it if `recursive`.

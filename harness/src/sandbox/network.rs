@@ -15,18 +15,18 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
-use squall_nemeses::fabric::{self, Leaf};
-use squall_nemeses::link;
-use squall_nemeses::netlink::Netlink;
-use squall_nemeses::netlink::overlay::OverlayEnd;
-use squall_nemeses::switch::{End, Switch};
+use squall_nemeses::fabric::{self, LeafRouter};
+use squall_nemeses::link_quality;
+use squall_nemeses::netlink::NetlinkSocket;
+use squall_nemeses::netlink::overlay::OverlayEndpoint;
+use squall_nemeses::switch::{Switch, SwitchEndpoint};
 use squall_nemeses::topology::subnets::AddressPlan;
-use squall_nemeses::{NetworkKind, Router, Target, Topology, netns};
+use squall_nemeses::{NetworkKind, Router, TargetNode, Topology, netns};
 
 use super::overlay::{OVERLAY, Overlay};
 
 /// Directory of named network namespaces, so that `ip netns exec n1 …` works in the sandbox.
-const NAMES: &str = "/run/netns";
+const NETNS_DIR: &str = "/run/netns";
 /// The router's address, the same on every link of a plain star.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 77, 255, 254);
 /// The clients' address in a plain star.
@@ -39,15 +39,15 @@ const OVERLAY_ID: u32 = 77;
 
 /// The network namespaces and addresses of a run.
 #[derive(Debug, Clone)]
-pub struct Star {
+pub struct SandboxNetwork {
     /// Whether the kernel or the userspace switch carries the packets.
     pub kind: NetworkKind,
     /// The router. In a leaf–spine network, the border router to which the clients are attached.
     pub router: Router,
     /// The endpoint that all clients share.
-    pub clients: Address,
+    pub clients: NetworkEndpoint,
     /// The nodes' endpoints, in node order.
-    pub nodes: Vec<Address>,
+    pub nodes: Vec<NetworkEndpoint>,
     /// Each leaf router's namespace and attached endpoints, with the border router last. Empty
     /// unless the kernel network is a leaf–spine.
     pub leaves: Vec<(PathBuf, BTreeSet<String>)>,
@@ -59,7 +59,7 @@ pub struct Star {
 
 /// The network attachment of a node or of the clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Address {
+pub struct NetworkEndpoint {
     /// The endpoint's name, such as `n1`.
     pub id: String,
     /// The IP address, valid only in this sandbox.
@@ -73,14 +73,14 @@ pub struct Address {
 }
 
 /// The IP addresses assigned to a run's endpoints.
-struct Addresses {
+struct AddressAssignment {
     nodes: Vec<(String, Ipv4Addr)>,
     clients: Ipv4Addr,
     balancer: Ipv4Addr,
     gateway: Ipv4Addr,
 }
 
-impl Star {
+impl SandboxNetwork {
     /// Builds the network, with the calling thread's namespace as the router, and moves the thread
     /// to the clients' namespace, which later threads inherit. With a `topology`, nodes get
     /// addresses in their racks' subnets, and the kernel network becomes a leaf–spine.
@@ -92,38 +92,38 @@ impl Star {
         kind: NetworkKind,
         topology: Option<&Topology>,
         overlay: Option<Overlay>,
-    ) -> Result<Star> {
-        std::fs::create_dir_all(NAMES).with_context(|| format!("cannot create {NAMES}"))?;
+    ) -> Result<SandboxNetwork> {
+        std::fs::create_dir_all(NETNS_DIR).with_context(|| format!("cannot create {NETNS_DIR}"))?;
         let (mut star, clients) = match topology {
-            Some(topology) if kind == NetworkKind::Kernel => lay_fabric(ids, topology)?,
-            _ => lay_star(kind, addresses(ids, topology)?)?,
+            Some(topology) if kind == NetworkKind::Kernel => build_leaf_spine(ids, topology)?,
+            _ => build_star(kind, assign_addresses(ids, topology)?)?,
         };
         if let Some(Overlay::Vxlan) = overlay {
-            star.overlay().context("cannot set up the overlay network")?;
+            star.add_overlay().context("cannot set up the overlay network")?;
         }
         netns::enter(&clients).context("cannot enter the clients' network namespace")?;
         Ok(star)
     }
 
     /// Gives every endpoint a VXLAN device and makes its overlay address the primary one.
-    fn overlay(&mut self) -> Result<()> {
+    fn add_overlay(&mut self) -> Result<()> {
         let n_nodes = u32::try_from(self.nodes.len())?;
-        for (place, end) in (1..).zip(self.nodes.iter_mut()) {
-            end.address = OVERLAY.at(place);
+        for (host_number, end) in (1..).zip(self.nodes.iter_mut()) {
+            end.address = OVERLAY.address_at(host_number);
         }
-        self.clients.address = OVERLAY.at(n_nodes + 1);
-        let ends: Vec<&Address> = self.nodes.iter().chain([&self.clients]).collect();
+        self.clients.address = OVERLAY.address_at(n_nodes + 1);
+        let ends: Vec<&NetworkEndpoint> = self.nodes.iter().chain([&self.clients]).collect();
         for end in &ends {
             let others = ends.iter().filter(|other| other.id != end.id);
-            let peers: Vec<OverlayEnd> = others.map(|other| other.overlaid()).collect();
+            let peers: Vec<OverlayEndpoint> = others.map(|other| other.to_overlay_end()).collect();
             netns::in_namespace(netns::open(&end.namespace)?, || -> squall_nemeses::Result<()> {
-                let mut netlink = Netlink::open()?;
+                let mut netlink = NetlinkSocket::open()?;
                 let below = netlink.index("eth0")?;
                 netlink.add_vxlan(
                     OVERLAY_DEVICE,
                     below,
                     OVERLAY_ID,
-                    (end.overlaid(), OVERLAY.bits()),
+                    (end.to_overlay_end(), OVERLAY.prefix_len()),
                     &peers,
                 )
             })?
@@ -142,9 +142,9 @@ impl Star {
     ///
     /// # Errors
     /// If TUN devices are unavailable.
-    pub fn plug_in(&self, seed: u64) -> Result<Switch> {
-        let end = |target: Target| -> Result<End> {
-            Ok(End {
+    pub fn start_switch(&self, seed: u64) -> Result<Switch> {
+        let end = |target: TargetNode| -> Result<SwitchEndpoint> {
+            Ok(SwitchEndpoint {
                 namespace: netns::open(&target.namespace)?,
                 address: target.address,
                 id: target.id,
@@ -158,12 +158,12 @@ impl Star {
     }
 
     /// Returns the endpoints of all nodes and of the clients, as probe targets.
-    pub fn ends(&self) -> Vec<Target> {
-        self.nodes.iter().chain([&self.clients]).map(Address::target).collect()
+    pub fn ends(&self) -> Vec<TargetNode> {
+        self.nodes.iter().chain([&self.clients]).map(NetworkEndpoint::target).collect()
     }
 }
 
-fn addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addresses> {
+fn assign_addresses(ids: &[String], topology: Option<&Topology>) -> Result<AddressAssignment> {
     let Some(topology) = topology else {
         let numbered = (1u16..).zip(ids).map(|(number, id)| {
             // 250 hosts per /24, avoiding .0 and .255. The clients and the router use the last
@@ -171,47 +171,56 @@ fn addresses(ids: &[String], topology: Option<&Topology>) -> Result<Addresses> {
             let subnet = u8::try_from(number / 250).context("too many nodes")?;
             Ok((id.clone(), Ipv4Addr::new(10, 77, subnet, (number % 250 + 1) as u8)))
         });
-        return Ok(Addresses {
+        return Ok(AddressAssignment {
             nodes: numbered.collect::<Result<_>>()?,
             clients: CLIENTS,
             balancer: BALANCER,
             gateway: GATEWAY,
         });
     };
-    let plan = AddressPlan::carve(topology).map_err(|error| anyhow!(error))?;
-    let of = |id: &str| {
+    let plan = AddressPlan::allocate(topology).map_err(|error| anyhow!(error))?;
+    let address_of = |id: &str| {
         plan.ends
             .get(id)
             .copied()
             .with_context(|| format!("the topology does not assign `{id}` to a rack"))
     };
-    Ok(Addresses {
-        nodes: ids.iter().map(|id| Ok((id.clone(), of(id)?))).collect::<Result<_>>()?,
-        clients: of(link::CLIENTS)?,
+    Ok(AddressAssignment {
+        nodes: ids.iter().map(|id| Ok((id.clone(), address_of(id)?))).collect::<Result<_>>()?,
+        clients: address_of(link_quality::CLIENTS)?,
         balancer: plan.balancer,
         gateway: plan.border.gateway(),
     })
 }
 
 /// Builds a plain star, without links if a switch is used. Also returns the clients' namespace.
-fn lay_star(kind: NetworkKind, addresses: Addresses) -> Result<(Star, OwnedFd)> {
+fn build_star(
+    kind: NetworkKind,
+    addresses: AddressAssignment,
+) -> Result<(SandboxNetwork, OwnedFd)> {
     let router = netns::own_namespace().context("cannot open the router's network namespace")?;
     fabric::make_router()?;
     let mut netlink =
-        Netlink::open().context("cannot open a netlink socket in the router's namespace")?;
-    let mut arm = |id: &str, interface: String, address: Ipv4Addr| -> Result<(Address, OwnedFd)> {
-        let (path, namespace) = arm(kind, &mut netlink, id, &interface, address)?;
-        let address =
-            Address { id: id.to_owned(), address, underlay: address, namespace: path, interface };
-        Ok((address, namespace))
-    };
+        NetlinkSocket::open().context("cannot open a netlink socket in the router's namespace")?;
+    let mut arm =
+        |id: &str, interface: String, address: Ipv4Addr| -> Result<(NetworkEndpoint, OwnedFd)> {
+            let (path, namespace) = create_endpoint(kind, &mut netlink, id, &interface, address)?;
+            let address = NetworkEndpoint {
+                id: id.to_owned(),
+                address,
+                underlay: address,
+                namespace: path,
+                interface,
+            };
+            Ok((address, namespace))
+        };
     let nodes = addresses.nodes.into_iter();
     let nodes = nodes.map(|(id, address)| Ok(arm(&id, format!("v-{id}"), address)?.0));
     let nodes = nodes.collect::<Result<Vec<_>>>()?;
-    let (clients, clients_ns) = arm(link::CLIENTS, "v-clients".into(), addresses.clients)?;
-    let star = Star {
+    let (clients, clients_ns) = arm(link_quality::CLIENTS, "v-clients".into(), addresses.clients)?;
+    let star = SandboxNetwork {
         kind,
-        router: Router { namespace: name(&router, "router")? },
+        router: Router { namespace: name_namespace(&router, "router")? },
         clients,
         nodes,
         leaves: Vec::new(),
@@ -223,21 +232,22 @@ fn lay_star(kind: NetworkKind, addresses: Addresses) -> Result<(Star, OwnedFd)> 
 
 /// Builds a leaf–spine network with namespaces named `leafN`, `spineN` and `router` (the border).
 /// Also returns the clients' namespace.
-fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
+fn build_leaf_spine(ids: &[String], topology: &Topology) -> Result<(SandboxNetwork, OwnedFd)> {
     let built = fabric::build(topology).context("cannot build the leaf-spine network")?;
     for (number, spine) in (1..).zip(&built.spines) {
-        name(spine, &format!("spine{number}"))?;
+        name_namespace(spine, &format!("spine{number}"))?;
     }
     let n_racks = topology.racks.len();
-    let leaf = |(place, leaf): (usize, Leaf)| {
-        let called = if place == n_racks { "router".into() } else { format!("leaf{}", place + 1) };
-        Ok((name(&leaf.namespace, &called)?, leaf.ends))
+    let leaf = |(index, leaf): (usize, LeafRouter)| {
+        let leaf_name =
+            if index == n_racks { "router".into() } else { format!("leaf{}", index + 1) };
+        Ok((name_namespace(&leaf.namespace, &leaf_name)?, leaf.ends))
     };
     let leaves = built.leaves.into_iter().enumerate().map(leaf).collect::<Result<Vec<_>>>()?;
     let mut named = BTreeMap::new();
     for end in built.ends {
-        let address = Address {
-            namespace: name(&end.namespace, &end.id)?,
+        let address = NetworkEndpoint {
+            namespace: name_namespace(&end.namespace, &end.id)?,
             address: end.address,
             underlay: end.address,
             interface: end.interface,
@@ -245,13 +255,13 @@ fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
         };
         named.insert(end.id, (address, end.namespace));
     }
-    let mut take = |id: &str| {
+    let mut take_endpoint = |id: &str| {
         named.remove(id).with_context(|| format!("the topology does not assign `{id}` to a rack"))
     };
-    let (clients, clients_ns) = take(link::CLIENTS)?;
-    let nodes = ids.iter().map(|id| Ok(take(id)?.0)).collect::<Result<Vec<_>>>()?;
+    let (clients, clients_ns) = take_endpoint(link_quality::CLIENTS)?;
+    let nodes = ids.iter().map(|id| Ok(take_endpoint(id)?.0)).collect::<Result<Vec<_>>>()?;
     let (border, _) = leaves.last().context("the leaf-spine network has no border router")?;
-    let star = Star {
+    let star = SandboxNetwork {
         kind: NetworkKind::Kernel,
         router: Router { namespace: border.clone() },
         balancer: built.balancer,
@@ -264,9 +274,9 @@ fn lay_fabric(ids: &[String], topology: &Topology) -> Result<(Star, OwnedFd)> {
 }
 
 /// Creates an endpoint's namespace and, on the kernel network, links it to the router.
-fn arm(
+fn create_endpoint(
     kind: NetworkKind,
-    netlink: &mut Netlink,
+    netlink: &mut NetlinkSocket,
     id: &str,
     interface: &str,
     address: Ipv4Addr,
@@ -275,35 +285,35 @@ fn arm(
         let namespace = netns::new_namespace()?;
         if kind == NetworkKind::Switch {
             netns::in_namespace(&namespace, || -> squall_nemeses::Result<()> {
-                let mut netlink = Netlink::open()?;
+                let mut netlink = NetlinkSocket::open()?;
                 let loopback = netlink.index("lo")?;
                 netlink.set_link(loopback, true)
             })??;
-            return Ok((name(&namespace, id)?, namespace));
+            return Ok((name_namespace(&namespace, id)?, namespace));
         }
-        netlink.add_arm(interface, &namespace, address, GATEWAY)?;
-        Ok((name(&namespace, id)?, namespace))
+        netlink.attach_namespace(interface, &namespace, address, GATEWAY)?;
+        Ok((name_namespace(&namespace, id)?, namespace))
     };
     let mut build = build;
     build().with_context(|| format!("cannot link {id} to the router"))
 }
 
-fn name(namespace: &OwnedFd, id: &str) -> Result<PathBuf> {
-    let path = Path::new(NAMES).join(id);
+fn name_namespace(namespace: &OwnedFd, id: &str) -> Result<PathBuf> {
+    let path = Path::new(NETNS_DIR).join(id);
     netns::bind(namespace, &path)
         .with_context(|| format!("cannot name the network namespace of {id}"))?;
     Ok(path)
 }
 
-impl Address {
+impl NetworkEndpoint {
     /// Returns this endpoint's overlay and underlay addresses.
-    fn overlaid(&self) -> OverlayEnd {
-        OverlayEnd { address: self.address, underlay: self.underlay }
+    fn to_overlay_end(&self) -> OverlayEndpoint {
+        OverlayEndpoint { address: self.address, underlay: self.underlay }
     }
 
     /// Returns this endpoint as a probe target, without a process or data directory.
-    pub fn target(&self) -> Target {
-        Target {
+    pub fn target(&self) -> TargetNode {
+        TargetNode {
             id: self.id.clone(),
             address: self.address,
             namespace: self.namespace.clone(),
@@ -313,3 +323,7 @@ impl Address {
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{NetworkEndpoint as Address, SandboxNetwork as Star};

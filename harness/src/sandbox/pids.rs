@@ -8,16 +8,19 @@ use std::fs;
 
 /// Returns the host PID of the node's init process whose PID in the sandbox is `init_pid`.
 /// `sandbox_pid` is the host PID of the process that created the sandbox.
-pub fn of_node(init_pid: u32, below: u32) -> Option<u32> {
-    let processes: BTreeMap<u32, Process> = fs::read_dir("/proc")
+pub fn host_pid_of_init(init_pid: u32, sandbox_pid: u32) -> Option<u32> {
+    let processes: BTreeMap<u32, ProcStatusPids> = fs::read_dir("/proc")
         .ok()?
         .flatten()
         .filter_map(|entry| {
             let pid = entry.file_name().to_str()?.parse().ok()?;
-            Some((pid, Process::of(&fs::read_to_string(entry.path().join("status")).ok()?)?))
+            Some((
+                pid,
+                ProcStatusPids::parse(&fs::read_to_string(entry.path().join("status")).ok()?)?,
+            ))
         })
         .collect();
-    find(&processes, init_pid, below)
+    find_init_pid(&processes, init_pid, sandbox_pid)
 }
 
 /// Returns the `nsenter` options for the namespaces of `pid` that differ from the caller's, user
@@ -43,18 +46,18 @@ pub fn nsenter_options(pid: u32) -> Vec<&'static str> {
 }
 
 /// The relevant fields of `/proc/PID/status`.
-struct Process {
+struct ProcStatusPids {
     parent: u32,
     /// The PID in each nested PID namespace, outermost first.
-    numbers: Vec<u32>,
+    ns_pids: Vec<u32>,
 }
 
-impl Process {
-    fn of(status: &str) -> Option<Process> {
+impl ProcStatusPids {
+    fn parse(status: &str) -> Option<ProcStatusPids> {
         let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
-        Some(Process {
+        Some(ProcStatusPids {
             parent: field("PPid:")?.trim().parse().ok()?,
-            numbers: field("NSpid:")?
+            ns_pids: field("NSpid:")?
                 .split_whitespace()
                 .filter_map(|number| number.parse().ok())
                 .collect(),
@@ -62,19 +65,28 @@ impl Process {
     }
 }
 
-fn find(processes: &BTreeMap<u32, Process>, init_pid: u32, below: u32) -> Option<u32> {
-    let is_the_init =
-        |process: &Process| process.numbers.len() >= 3 && process.numbers.ends_with(&[init_pid, 1]);
+fn find_init_pid(
+    processes: &BTreeMap<u32, ProcStatusPids>,
+    init_pid: u32,
+    sandbox_pid: u32,
+) -> Option<u32> {
+    let is_the_init = |process: &ProcStatusPids| {
+        process.ns_pids.len() >= 3 && process.ns_pids.ends_with(&[init_pid, 1])
+    };
     let descends = |pid: u32| {
         let parent = |pid: &u32| processes.get(pid).map(|process| process.parent);
         // The process table is not an atomic snapshot, so bound the walk in case of a cycle.
-        std::iter::successors(Some(pid), parent).take(64).any(|ancestor| ancestor == below)
+        std::iter::successors(Some(pid), parent).take(64).any(|ancestor| ancestor == sandbox_pid)
     };
     processes
         .iter()
         .find(|(pid, process)| is_the_init(process) && descends(**pid))
         .map(|(pid, _)| *pid)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::host_pid_of_init as of_node;
 
 #[cfg(test)]
 mod tests {
@@ -85,8 +97,8 @@ mod tests {
         assert_eq!(nsenter_options(std::process::id()), Vec::<&str>::new());
     }
 
-    fn process(parent: u32, numbers: &str) -> Process {
-        Process::of(&format!("Name:\tx\nPPid:\t{parent}\nNSpid:\t{numbers}\n"))
+    fn process(parent: u32, numbers: &str) -> ProcStatusPids {
+        ProcStatusPids::parse(&format!("Name:\tx\nPPid:\t{parent}\nNSpid:\t{numbers}\n"))
             .expect("both fields are there")
     }
 
@@ -101,8 +113,12 @@ mod tests {
             (611, process(600, "611 8 1")),
             (600, process(400, "600")),
         ]);
-        assert_eq!(find(&processes, 8, 500), Some(511));
-        assert_eq!(find(&processes, 8, 600), Some(611), "another sandbox has the same numbers");
-        assert_eq!(find(&processes, 9, 500), None, "it is no init");
+        assert_eq!(find_init_pid(&processes, 8, 500), Some(511));
+        assert_eq!(
+            find_init_pid(&processes, 8, 600),
+            Some(611),
+            "another sandbox has the same numbers"
+        );
+        assert_eq!(find_init_pid(&processes, 9, 500), None, "it is no init");
     }
 }

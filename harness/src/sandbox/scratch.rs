@@ -13,10 +13,10 @@ use anyhow::{Context, Result};
 use super::user;
 
 /// Parent of all nodes' scratch directories in the sandbox.
-const FOLDER: &str = "/run/squall/scratch";
+const SCRATCH_ROOT: &str = "/run/squall/scratch";
 
 /// Each directory's mount point in the node, and its name under [`SCRATCH_ROOT`].
-const KEPT: [(&str, &str); 2] = [("/tmp", "tmp"), ("/dev/shm", "shm")];
+const PERSISTENT_DIRS: [(&str, &str); 2] = [("/tmp", "tmp"), ("/dev/shm", "shm")];
 
 /// Number of PID ranges that successive starts of a node cycle through.
 const PID_RANGES: u32 = 16;
@@ -29,15 +29,15 @@ const PID_RANGE_BY_THREADS: u32 = 200;
 
 /// Creates a node's scratch directories if necessary, and returns each mount point and backing
 /// path.
-pub(super) fn folders(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
-    let make = |(seen, name): (&'static str, &str)| {
-        let path = Path::new(FOLDER).join(node).join(name);
+pub(super) fn ensure_dirs(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
+    let make = |(node_path, name): (&'static str, &str)| {
+        let path = Path::new(SCRATCH_ROOT).join(node).join(name);
         fs::create_dir_all(&path)
             .and_then(|()| fs::set_permissions(&path, Permissions::from_mode(0o1777)))
             .with_context(|| format!("cannot create {}", path.display()))?;
-        Ok((seen, path))
+        Ok((node_path, path))
     };
-    KEPT.into_iter().map(make).collect()
+    PERSISTENT_DIRS.into_iter().map(make).collect()
 }
 
 /// Empties the scratch directories of a stopped node. Returns the non-empty files that were
@@ -45,11 +45,11 @@ pub(super) fn folders(node: &str) -> Result<Vec<(&'static str, PathBuf)>> {
 ///
 /// # Errors
 /// If a file cannot be removed.
-pub(crate) fn empty(node: &str) -> Result<Vec<(PathBuf, u64)>> {
+pub(crate) fn clear(node: &str) -> Result<Vec<(PathBuf, u64)>> {
     let mut files = Vec::new();
-    for (seen, path) in folders(node)? {
-        list_files(&path, Path::new(seen), &mut files);
-        user::empty(&path)?;
+    for (node_path, path) in ensure_dirs(node)? {
+        list_files(&path, Path::new(node_path), &mut files);
+        user::clear_dir(&path)?;
     }
     files.sort();
     Ok(files)
@@ -57,11 +57,15 @@ pub(crate) fn empty(node: &str) -> Result<Vec<(PathBuf, u64)>> {
 
 /// Collects the non-empty files below `dir`. That skips the sandbox's mount points, which are
 /// empty.
-fn list_files(folder: &Path, seen: &Path, files: &mut Vec<(PathBuf, u64)>) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        match (entry.metadata(), seen.join(entry.file_name())) {
-            (Ok(data), seen) if data.is_dir() => list_files(&entry.path(), &seen, files),
-            (Ok(data), seen) if data.is_file() && data.len() > 0 => files.push((seen, data.len())),
+fn list_files(dir: &Path, node_path: &Path, files: &mut Vec<(PathBuf, u64)>) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        match (entry.metadata(), node_path.join(entry.file_name())) {
+            (Ok(metadata), node_path) if metadata.is_dir() => {
+                list_files(&entry.path(), &node_path, files)
+            }
+            (Ok(metadata), node_path) if metadata.is_file() && metadata.len() > 0 => {
+                files.push((node_path, metadata.len()))
+            }
             _ => {}
         }
     }
@@ -73,7 +77,7 @@ fn list_files(folder: &Path, seen: &Path, files: &mut Vec<(PathBuf, u64)>) {
 /// # Errors
 /// If the start counter cannot be updated.
 pub(super) fn skip_earlier_pids(node: &str) -> Result<()> {
-    let counter = Path::new(FOLDER).join(node).join("starts");
+    let counter = Path::new(SCRATCH_ROOT).join(node).join("starts");
     let n_earlier: u32 =
         fs::read_to_string(&counter).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
     fs::write(&counter, (n_earlier + 1).to_string())

@@ -13,7 +13,7 @@ use nix::sched::CloneFlags;
 ///
 /// # Errors
 /// If `unshare` fails.
-pub fn separate() -> nix::Result<()> {
+pub fn unshare_namespace() -> nix::Result<()> {
     nix::sched::unshare(CloneFlags::from_bits_retain(libc::CLONE_NEWTIME))
 }
 
@@ -40,3 +40,7 @@ pub fn spawn(command: &mut Command) -> io::Result<Child> {
     unsafe { command.pre_exec(|| Ok(())) };
     command.spawn()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::unshare_namespace as separate;

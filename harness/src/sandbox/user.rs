@@ -15,21 +15,21 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::mounts::{SCRATCH, STARTER};
+use super::mounts::{LAUNCHER_PATH, SCRATCH_DIRS};
 use crate::codec;
 
 /// UID and GID of the user `node`.
-const ID: u32 = 1000;
+const NODE_USER_ID: u32 = 1000;
 
 /// Home directory of clients and other commands that run outside the nodes.
 const COMMANDS_HOME: &str = "/tmp";
 
 /// Directory of the generated `/etc` files. It is on a tmpfs, so the host is not modified.
-const NAMES: &str = "/run/squall";
+const ETC_FILES_DIR: &str = "/run/squall";
 
 /// A shell command to run as the user `node`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Task {
+pub struct UserTask {
     /// The command, run by `/bin/sh -c`.
     pub run: String,
     /// The working directory, if not the current one.
@@ -41,29 +41,29 @@ pub struct Task {
     pub first: Option<(String, PathBuf)>,
 }
 
-impl Task {
+impl UserTask {
     /// Returns the program and arguments that run this task.
     pub fn command(&self) -> (PathBuf, Vec<String>) {
-        let task = codec::json(self);
-        (STARTER.into(), vec!["__user".into(), task])
+        let task = codec::to_json(self);
+        (LAUNCHER_PATH.into(), vec!["__user".into(), task])
     }
 }
 
 /// Returns whether `dir` is one of the sandbox's tmpfs mounts, which hide the host's contents.
-pub fn is_scratch(folder: &Path) -> bool {
-    SCRATCH.iter().any(|scratch| folder == Path::new(scratch))
+pub fn is_scratch(dir: &Path) -> bool {
+    SCRATCH_DIRS.iter().any(|scratch| dir == Path::new(scratch))
 }
 
 /// Returns a command that runs `line` in a shell: as `node` in a sandbox, else as the current user.
 pub fn shell(line: &str) -> Command {
-    if !Path::new(STARTER).exists() {
+    if !Path::new(LAUNCHER_PATH).exists() {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", line]);
         return command;
     }
-    let (program, words) = Task { run: line.into(), ..Task::default() }.command();
+    let (program, args) = UserTask { run: line.into(), ..UserTask::default() }.command();
     let mut command = Command::new(program);
-    command.args(words);
+    command.args(args);
     command
 }
 
@@ -81,14 +81,14 @@ pub fn kill_group(leader: Option<u32>) {
 /// # Errors
 /// The error names the step that failed.
 pub fn become_and_run(task: &str) -> Result<i32> {
-    let task: Task = codec::from_json(task).context("cannot parse the node's command")?;
-    become_node()?;
-    if let Some(folder) = &task.folder {
-        std::env::set_current_dir(folder)
-            .with_context(|| format!("cannot change to the directory {}", folder.display()))?;
+    let task: UserTask = codec::from_json(task).context("cannot parse the node's command")?;
+    switch_to_node_user()?;
+    if let Some(dir) = &task.folder {
+        std::env::set_current_dir(dir)
+            .with_context(|| format!("cannot change to the directory {}", dir.display()))?;
     }
-    if let Some((line, mark)) = task.first.as_ref().filter(|(_, mark)| !mark.exists()) {
-        begin(line, mark)?;
+    if let Some((line, marker)) = task.first.as_ref().filter(|(_, marker)| !marker.exists()) {
+        run_init_command(line, marker)?;
     }
     let home = std::env::var_os("HOME").unwrap_or_else(|| COMMANDS_HOME.into());
     let error = Command::new("/bin/sh").args(["-c", &task.run]).env("HOME", home).exec();
@@ -96,12 +96,12 @@ pub fn become_and_run(task: &str) -> Result<i32> {
 }
 
 /// Enters a user namespace that maps the current user to [`NODE_USER_ID`].
-fn become_node() -> Result<()> {
-    become_id(ID, ID)
+fn switch_to_node_user() -> Result<()> {
+    switch_to_ids(NODE_USER_ID, NODE_USER_ID)
 }
 
 /// Enters a user namespace that maps the current user and group to the given IDs.
-pub(super) fn become_id(new_uid: u32, new_gid: u32) -> Result<()> {
+pub(super) fn switch_to_ids(new_uid: u32, new_gid: u32) -> Result<()> {
     let (uid, gid) = (nix::unistd::geteuid(), nix::unistd::getegid());
     nix::sched::unshare(CloneFlags::CLONE_NEWUSER)
         .context("cannot create a user namespace for the node")?;
@@ -114,32 +114,32 @@ pub(super) fn become_id(new_uid: u32, new_gid: u32) -> Result<()> {
 
 /// Empties the current directory and runs the `init` command in it. Creates `marker` only once the
 /// result is durable, so that an interrupted command is rerun from scratch.
-fn begin(line: &str, mark: &Path) -> Result<()> {
-    let folder = std::env::current_dir().context("cannot determine the current directory")?;
-    empty(&folder)?;
+fn run_init_command(line: &str, marker: &Path) -> Result<()> {
+    let dir = std::env::current_dir().context("cannot determine the current directory")?;
+    clear_dir(&dir)?;
     let status =
         Command::new("/bin/sh").args(["-c", line]).status().context("cannot start /bin/sh")?;
     if !status.success() {
         bail!("the `init` command failed with {status}");
     }
-    sync_tree(&folder).context("cannot sync the files that `init` wrote")?;
-    fs::write(mark, "").with_context(|| format!("cannot write {}", mark.display()))
+    sync_tree(&dir).context("cannot sync the files that `init` wrote")?;
+    fs::write(marker, "").with_context(|| format!("cannot write {}", marker.display()))
 }
 
 /// Removes the contents of `dir`.
-pub(super) fn empty(folder: &Path) -> Result<()> {
-    for entry in fs::read_dir(folder).context("cannot empty the directory")? {
+pub(super) fn clear_dir(dir: &Path) -> Result<()> {
+    for entry in fs::read_dir(dir).context("cannot empty the directory")? {
         let path = entry.context("cannot empty the directory")?.path();
-        let is_folder = path.symlink_metadata().is_ok_and(|data| data.is_dir());
-        let removed = if is_folder { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        let is_dir = path.symlink_metadata().is_ok_and(|data| data.is_dir());
+        let removed = if is_dir { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         removed.with_context(|| format!("cannot remove {}", path.display()))?;
     }
     Ok(())
 }
 
 /// Recursively fsyncs `dir` and all files in it.
-pub(super) fn sync_tree(folder: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+pub(super) fn sync_tree(dir: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let kind = entry.file_type()?;
         if kind.is_dir() {
@@ -148,17 +148,17 @@ pub(super) fn sync_tree(folder: &Path) -> std::io::Result<()> {
             fs::File::open(entry.path())?.sync_all()?;
         }
     }
-    fs::File::open(folder)?.sync_all()
+    fs::File::open(dir)?.sync_all()
 }
 
 fn passwd_line(home: &str) -> String {
-    format!("node:x:{ID}:{ID}:node:{home}:/bin/sh")
+    format!("node:x:{NODE_USER_ID}:{NODE_USER_ID}:node:{home}:/bin/sh")
 }
 
 /// Sets the home directory of the user `node` in this mount namespace's `/etc/passwd`, which a JVM
 /// uses instead of `$HOME`.
 pub(super) fn set_home(home: &str) -> Result<()> {
-    let (passwd, own) = ("/etc/passwd", Path::new(NAMES).join("passwd"));
+    let (passwd, own) = ("/etc/passwd", Path::new(ETC_FILES_DIR).join("passwd"));
     let (users, line) =
         (fs::read_to_string(passwd).unwrap_or_default(), passwd_line(COMMANDS_HOME));
     // The passwd format cannot escape colons or newlines.
@@ -186,7 +186,7 @@ pub fn name_users_and_hosts<'a>(
                 passwd_line(COMMANDS_HOME)
             ),
         ),
-        ("group", format!("root:x:0:\nnode:x:{ID}:\nnogroup:x:65534:\n")),
+        ("group", format!("root:x:0:\nnode:x:{NODE_USER_ID}:\nnogroup:x:65534:\n")),
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")),
         // No name server: a server that looks up its clients' names would wait for an unreachable
         // one.
@@ -196,7 +196,7 @@ pub fn name_users_and_hosts<'a>(
         ),
     ];
     for (name, text) in files {
-        let (from, to) = (Path::new(NAMES).join(name), Path::new("/etc").join(name));
+        let (from, to) = (Path::new(ETC_FILES_DIR).join(name), Path::new("/etc").join(name));
         fs::write(&from, text).with_context(|| format!("cannot write {}", from.display()))?;
         // If the host lacks the file, there is no mount point, and its programs do not rely on the
         // file.
@@ -208,39 +208,45 @@ pub fn name_users_and_hosts<'a>(
     Ok(())
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::UserTask as Task;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_first_line_runs_once_in_an_empty_folder_and_again_if_it_was_cut_short() {
-        let place = tempfile::tempdir().unwrap();
-        let (folder, mark) = (place.path().join("data"), place.path().join("begun"));
-        fs::create_dir(&folder).unwrap();
-        fs::write(folder.join("half"), "left by a line that was killed").unwrap();
+    fn the_init_command_runs_in_an_empty_directory_and_again_after_a_failure() {
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (dir, marker) = (temp_dir.path().join("data"), temp_dir.path().join("begun"));
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("half"), "left by a line that was killed").unwrap();
         let script =
-            format!("cd {}; [ -e half ] && exit 9; mkdir -p a && echo new > a/b", folder.display());
+            format!("cd {}; [ -e half ] && exit 9; mkdir -p a && echo new > a/b", dir.display());
         // `run_init_command` uses the current directory, which a test must not change, so run it in
         // a child.
         let run = |line: &str| {
             let here = std::env::current_exe().unwrap();
             Command::new(here)
                 .args(["--ignored", "--exact", "sandbox::user::tests::child", "--nocapture"])
-                .envs([("BEGIN", line), ("MARK", &mark.display().to_string())])
-                .current_dir(&folder)
+                .envs([("BEGIN", line), ("MARK", &marker.display().to_string())])
+                .current_dir(&dir)
                 .output()
                 .unwrap()
                 .status
         };
-        assert!(!run("exit 3").success() && !mark.exists(), "a line that fails leaves no mark");
-        assert!(run(&script).success() && mark.exists());
-        assert_eq!(fs::read_to_string(folder.join("a/b")).unwrap(), "new\n");
+        assert!(!run("exit 3").success() && !marker.exists(), "a line that fails leaves no mark");
+        assert!(run(&script).success() && marker.exists());
+        assert_eq!(fs::read_to_string(dir.join("a/b")).unwrap(), "new\n");
     }
 
     #[test]
     #[ignore = "the entry point of a child process of other tests"]
     fn child() {
-        let (Ok(line), Ok(mark)) = (std::env::var("BEGIN"), std::env::var("MARK")) else { return };
-        begin(&line, Path::new(&mark)).expect("the line succeeds");
+        let (Ok(line), Ok(marker)) = (std::env::var("BEGIN"), std::env::var("MARK")) else {
+            return;
+        };
+        run_init_command(&line, Path::new(&marker)).expect("the line succeeds");
     }
 }

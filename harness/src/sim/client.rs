@@ -3,33 +3,38 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use squall_workloads::{ErrorNote, Outcome, Request, Requests, Retry, Seen, Turn};
+use squall_workloads::{
+    ClientOutcome, ObservedValue, OperationError, RequestGenerator, RequestStep, RetryPolicy,
+    StoreRequest,
+};
 
-use crate::client::final_reads::{MORE_FOR, Share};
-use crate::client::{Course, Goal, Next, NodeChoice, Seat, Session};
+use crate::client::final_reads::{NodeReads, OPTIONAL_READS_BUDGET};
+use crate::client::{
+    AttemptDecision, ClientIndex, ClientLifecycle, NextNode, NodeSelector, StoreSession,
+};
 use crate::plan::Bind;
-use crate::run::final_reads::RETRY_PAUSE;
+use crate::run::final_reads::RETRY_DELAY;
 use crate::systems::raft::SESSION_EXPIRED;
 
 /// The operation that a simulated client is currently performing.
 #[derive(Debug)]
-pub(super) struct Open {
-    pub(super) asked: Request,
+pub(super) struct SimPendingOperation {
+    pub(super) operation: StoreRequest,
     /// Index of the node for the current attempt.
     pub(super) node: usize,
     /// ID of the in-flight request; each attempt has a new one.
-    pub(super) request: u64,
+    pub(super) request_id: u64,
     /// Whether the in-flight request opens the session that the operation needs.
     pub(super) opens_session: bool,
     /// When the operation was first invoked, in ns.
     first_ns: Option<u64>,
     /// The recorded invocation that still needs a completion.
-    line: Option<Line>,
+    invocation: Option<RecordedInvocation>,
 }
 
 /// An invocation that has been recorded in the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct RecordedInvocation {
     pub(super) process: u64,
     /// Index of the node at which the operation was invoked.
     pub(super) node: usize,
@@ -37,83 +42,88 @@ pub(super) struct Line {
 
 /// What to record and do next after an attempt ends.
 #[derive(Debug)]
-pub(super) struct After {
-    pub(super) asked: Request,
+pub(super) struct SimAttemptResult {
+    pub(super) operation: StoreRequest,
     /// The invocation to complete in the history, if any, and its outcome.
-    pub(super) completed: Option<(Line, Outcome)>,
+    pub(super) completed: Option<(RecordedInvocation, ClientOutcome)>,
     /// The values that a transaction's micro-operations observed.
-    pub(super) seen: Vec<Seen>,
+    pub(super) observed: Vec<ObservedValue>,
     /// Whether the operation is retried. Otherwise the client moves on to its next operation.
-    pub(super) is_again: bool,
+    pub(super) will_retry: bool,
     /// Delay before the retry or the next operation.
     pub(super) pause_ns: u64,
 }
 
 /// The configuration of a simulated client.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Setup {
+pub(super) struct SimClientConfig {
     pub(super) bind: Bind,
     /// Index of the node that the client contacts first.
     pub(super) node: usize,
     pub(super) n_nodes: usize,
-    pub(super) seat: Seat,
+    pub(super) client_index: ClientIndex,
     pub(super) seed: u64,
-    pub(super) retry: Retry,
+    pub(super) retry: RetryPolicy,
     /// How long an operation is retried.
-    pub(super) patience_ns: u64,
+    pub(super) retry_timeout_ns: u64,
 }
 
 /// A client that sends its generator's requests to the simulated cluster.
-pub(super) struct Client {
-    requests: Box<dyn Requests>,
-    choice: NodeChoice,
-    course: Course,
-    pub(super) open: Option<Open>,
+pub(super) struct SimClient {
+    requests: Box<dyn RequestGenerator>,
+    choice: NodeSelector,
+    state: ClientLifecycle,
+    pub(super) pending: Option<SimPendingOperation>,
     /// Number of requests sent, which is also the latest request ID.
-    sent: u64,
-    session: Session,
-    last: Option<Outcome>,
+    n_sent: u64,
+    session: StoreSession,
+    last: Option<ClientOutcome>,
     /// The values that the micro-operations observed in the last response.
-    pub(super) seen: Vec<Seen>,
+    pub(super) observed: Vec<ObservedValue>,
     pub(super) is_done: bool,
     /// The key of the current or most recent operation.
     pub(super) key: Option<Arc<str>>,
 }
 
-impl Client {
-    pub(super) fn new(requests: Box<dyn Requests>, setup: Setup) -> Client {
-        let mut choice = NodeChoice::new(setup.bind, setup.seat.number, setup.n_nodes);
-        choice.go_to(setup.node);
-        Client {
+impl SimClient {
+    pub(super) fn new(requests: Box<dyn RequestGenerator>, config: SimClientConfig) -> SimClient {
+        let mut choice = NodeSelector::new(config.bind, config.client_index.number, config.n_nodes);
+        choice.switch_to(config.node);
+        SimClient {
             requests,
             choice,
-            course: Course::new(setup.seat, setup.retry, setup.patience_ns, setup.seed),
-            open: None,
-            sent: 0,
-            session: Session::default(),
+            state: ClientLifecycle::new(
+                config.client_index,
+                config.retry,
+                config.retry_timeout_ns,
+                config.seed,
+            ),
+            pending: None,
+            n_sent: 0,
+            session: StoreSession::default(),
             last: None,
-            seen: Vec::new(),
+            observed: Vec::new(),
             is_done: false,
             key: None,
         }
     }
 
     /// Returns the generator's next step. `now_ns` is the time since the workload started.
-    pub(super) fn next(&mut self, now_ns: u64) -> Turn {
+    pub(super) fn next_turn(&mut self, now_ns: u64) -> RequestStep {
         self.requests.next(now_ns, self.last.take().as_ref())
     }
 
     /// Starts an operation without making its first attempt.
-    pub(super) fn begin(&mut self, asked: Request) {
-        self.course.begin();
-        self.key = asked.key().cloned();
-        self.open = Some(Open {
-            asked,
-            node: self.choice.at(),
-            request: 0,
+    pub(super) fn begin_operation(&mut self, operation: StoreRequest) {
+        self.state.begin_operation();
+        self.key = operation.key().cloned();
+        self.pending = Some(SimPendingOperation {
+            operation,
+            node: self.choice.current_node(),
+            request_id: 0,
             opens_session: false,
             first_ns: None,
-            line: None,
+            invocation: None,
         });
     }
 
@@ -124,26 +134,27 @@ impl Client {
         names: &[String],
         leader: impl FnOnce() -> Option<usize>,
     ) -> usize {
-        match self.choice.next(|wanted| names.iter().position(|name| name == wanted)) {
+        match self.choice.next_node(|wanted| names.iter().position(|name| name == wanted)) {
             None => {}
-            Some(Goal::Node(place)) => self.choice.go_to(place),
-            Some(Goal::LeaderOr(place)) => self.choice.go_to(leader().unwrap_or(place)),
+            Some(NextNode::Node(index)) => self.choice.switch_to(index),
+            Some(NextNode::LeaderOr(index)) => self.choice.switch_to(leader().unwrap_or(index)),
         }
-        self.choice.at()
+        self.choice.current_node()
     }
 
     /// Assigns an ID to the pending operation's next request, which goes to `node`.
-    pub(super) fn number_request(&mut self, node: usize, opens_session: bool) -> u64 {
-        self.sent += 1;
-        if let Some(open) = &mut self.open {
-            (open.node, open.request, open.opens_session) = (node, self.sent, opens_session);
+    pub(super) fn assign_request_id(&mut self, node: usize, opens_session: bool) -> u64 {
+        self.n_sent += 1;
+        if let Some(pending) = &mut self.pending {
+            (pending.node, pending.request_id, pending.opens_session) =
+                (node, self.n_sent, opens_session);
         }
-        self.sent
+        self.n_sent
     }
 
     /// Returns whether the client is still waiting for a response to `request_id`.
-    pub(super) fn waits_for(&self, request: u64) -> bool {
-        self.open.as_ref().is_some_and(|open| open.request == request)
+    pub(super) fn is_waiting_for(&self, request_id: u64) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.request_id == request_id)
     }
 
     /// Returns whether a session must be opened before a write can be attempted.
@@ -151,76 +162,83 @@ impl Client {
         !self.session.is_open()
     }
 
-    pub(super) fn take_session(&mut self, id: u64) {
+    pub(super) fn set_session(&mut self, id: u64) {
         self.session.open(id);
     }
 
     /// Returns the session to use for the current write.
     ///
     /// # Errors
-    /// As for [`Session::of_command`]; the request must then not be sent.
-    pub(super) fn session_for_change(&mut self) -> Result<Option<u64>, Outcome> {
-        self.session.of_command(self.course.stamp()).map_err(Outcome::Failed)
+    /// As for [`StoreSession::session_for_command`]; the request must then not be sent.
+    pub(super) fn session_for_change(&mut self) -> Result<Option<u64>, ClientOutcome> {
+        self.session
+            .session_for_command(self.state.idempotency_key())
+            .map_err(ClientOutcome::Failed)
     }
 
     /// Returns the current operation's sequence number within this client.
-    pub(super) fn stamp(&self) -> u64 {
-        self.course.stamp().0
+    pub(super) fn sequence_number(&self) -> u64 {
+        self.state.idempotency_key().0
     }
 
     /// Marks the pending operation as invoked and returns the process and request to record.
     /// Returns `None` if the invocation has already been recorded.
-    pub(super) fn invoke(&mut self, now_ns: u64, node: usize) -> Option<(u64, &Request)> {
-        let open = self.open.as_mut().filter(|open| open.line.is_none())?;
-        let process = self.course.process();
-        open.line = Some(Line { process, node });
-        open.first_ns.get_or_insert(now_ns);
-        Some((process, &open.asked))
+    pub(super) fn mark_invoked(
+        &mut self,
+        now_ns: u64,
+        node: usize,
+    ) -> Option<(u64, &StoreRequest)> {
+        let pending = self.pending.as_mut().filter(|pending| pending.invocation.is_none())?;
+        let process = self.state.process();
+        pending.invocation = Some(RecordedInvocation { process, node });
+        pending.first_ns.get_or_insert(now_ns);
+        Some((process, &pending.operation))
     }
 
     /// Returns the keys that were, or may have been, written.
-    pub(super) fn written(&self) -> &BTreeSet<Arc<str>> {
-        &self.course.report().written
+    pub(super) fn written_keys(&self) -> &BTreeSet<Arc<str>> {
+        &self.state.report().written
     }
 
     /// Returns the number of operations that succeeded after a retry.
     pub(super) fn succeeded_after_retry(&self) -> u64 {
-        self.course.report().succeeded_after_retry
+        self.state.report().succeeded_after_retry
     }
 
     /// Handles the outcome of an attempt. `was_prepared` is `false` if the request was never sent.
-    pub(super) fn after(
+    pub(super) fn finish_attempt(
         &mut self,
-        outcome: Outcome,
+        outcome: ClientOutcome,
         was_prepared: bool,
         now_ns: u64,
-    ) -> Option<After> {
-        self.choice.after(&outcome, was_prepared);
-        if matches!(&outcome, Outcome::Unknown(note) if note.kind == SESSION_EXPIRED) {
+    ) -> Option<SimAttemptResult> {
+        self.choice.record_outcome(&outcome, was_prepared);
+        if matches!(&outcome, ClientOutcome::Unknown(note) if note.kind == SESSION_EXPIRED) {
             self.session.expire();
         }
-        let seen = std::mem::take(&mut self.seen);
-        let open = self.open.as_mut()?;
-        let elapsed_ns = now_ns - open.first_ns?;
-        open.request = 0;
-        match self.course.after(&open.asked, outcome, was_prepared, elapsed_ns) {
-            Next::Again { pause_ns, recorded } => Some(After {
-                asked: open.asked.clone(),
-                seen,
-                completed: recorded
-                    .and_then(|recorded| open.line.take().map(|line| (line, recorded))),
-                is_again: true,
+        let observed = std::mem::take(&mut self.observed);
+        let pending = self.pending.as_mut()?;
+        let elapsed_ns = now_ns - pending.first_ns?;
+        pending.request_id = 0;
+        match self.state.record_attempt(&pending.operation, outcome, was_prepared, elapsed_ns) {
+            AttemptDecision::Retry { pause_ns, recorded } => Some(SimAttemptResult {
+                operation: pending.operation.clone(),
+                observed,
+                completed: recorded.and_then(|recorded| {
+                    pending.invocation.take().map(|invocation| (invocation, recorded))
+                }),
+                will_retry: true,
                 pause_ns,
             }),
-            Next::End { recorded, outcome } => {
-                let Open { asked, line, .. } = self.open.take()?;
+            AttemptDecision::Complete { recorded, outcome } => {
+                let SimPendingOperation { operation, invocation, .. } = self.pending.take()?;
                 self.last = Some(outcome);
-                let pause = self.course.pause().unwrap_or_default();
-                Some(After {
-                    asked,
-                    seen,
-                    completed: line.map(|line| (line, recorded)),
-                    is_again: false,
+                let pause = self.state.pause().unwrap_or_default();
+                Some(SimAttemptResult {
+                    operation,
+                    observed,
+                    completed: invocation.map(|invocation| (invocation, recorded)),
+                    will_retry: false,
                     pause_ns: u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX),
                 })
             }
@@ -229,63 +247,66 @@ impl Client {
 }
 
 /// Returns the outcome of a request to a node that is down.
-pub(super) fn refused() -> Outcome {
-    Outcome::Failed(ErrorNote::new("unreachable", "connection refused"))
+pub(super) fn connection_refused() -> ClientOutcome {
+    ClientOutcome::Failed(OperationError::new("unreachable", "connection refused"))
 }
 
 /// Returns the outcome of a request whose node died before responding.
-pub(super) fn connection_lost() -> Outcome {
-    Outcome::Unknown(ErrorNote::new("connection-lost", "connection reset by peer"))
+pub(super) fn connection_lost() -> ClientOutcome {
+    ClientOutcome::Unknown(OperationError::new("connection-lost", "connection reset by peer"))
 }
 
 /// Returns the outcome of a request that got no response in time.
-pub(super) fn timed_out(timeout_ms: u64) -> Outcome {
-    Outcome::Unknown(ErrorNote::new("timeout", format!("no reply within {timeout_ms} ms")))
+pub(super) fn timed_out(timeout_ms: u64) -> ClientOutcome {
+    ClientOutcome::Unknown(OperationError::new(
+        "timeout",
+        format!("no reply within {timeout_ms} ms"),
+    ))
 }
 
 /// Generates the final reads for one node, as in `run/final_reads.rs`. Times are relative to the
 /// start of the workload.
-pub(super) struct FinalReads {
+pub(super) struct SimFinalReads {
     /// Reads that are retried until they succeed, in reverse order.
-    must: Vec<Request>,
+    required: Vec<StoreRequest>,
     deadline_ns: u64,
     /// Reads that are tried once if time permits, in reverse order.
-    more: Vec<Request>,
-    more_until_ns: u64,
+    optional: Vec<StoreRequest>,
+    optional_until_ns: u64,
 }
 
-impl FinalReads {
-    pub(super) fn new(share: Share, began_ns: u64, bound_ns: u64) -> FinalReads {
-        let must = share.must.into_iter().rev().collect();
-        let more = share.more.into_iter().rev().collect();
-        let more_ns = u64::try_from(MORE_FOR.as_nanos()).expect("a second or two");
-        FinalReads {
-            must,
-            deadline_ns: began_ns + bound_ns,
-            more,
-            more_until_ns: began_ns + more_ns,
+impl SimFinalReads {
+    pub(super) fn new(share: NodeReads, began_ns: u64, timeout_ns: u64) -> SimFinalReads {
+        let required = share.required.into_iter().rev().collect();
+        let optional = share.optional.into_iter().rev().collect();
+        let more_ns = u64::try_from(OPTIONAL_READS_BUDGET.as_nanos()).expect("a second or two");
+        SimFinalReads {
+            required,
+            deadline_ns: began_ns + timeout_ns,
+            optional,
+            optional_until_ns: began_ns + more_ns,
         }
     }
 }
 
-impl Requests for FinalReads {
-    fn next(&mut self, now_ns: u64, last: Option<&Outcome>) -> Turn {
-        let pause_ns = u64::try_from(RETRY_PAUSE.as_nanos()).expect("some milliseconds");
+impl RequestGenerator for SimFinalReads {
+    fn next(&mut self, now_ns: u64, last: Option<&ClientOutcome>) -> RequestStep {
+        let pause_ns = u64::try_from(RETRY_DELAY.as_nanos()).expect("some milliseconds");
         match last {
             // The last read was optional, so its outcome does not matter.
-            Some(_) if self.must.is_empty() => {}
-            Some(Outcome::Ok(_)) => {
-                self.must.pop();
+            Some(_) if self.required.is_empty() => {}
+            Some(ClientOutcome::Ok(_)) => {
+                self.required.pop();
             }
-            Some(_) if now_ns >= self.deadline_ns => return Turn::Done,
-            Some(_) => return Turn::WaitUntil(now_ns + pause_ns),
+            Some(_) if now_ns >= self.deadline_ns => return RequestStep::Done,
+            Some(_) => return RequestStep::WaitUntil(now_ns + pause_ns),
             // This is the first call, or a wait has ended.
             None => {}
         }
-        if let Some(read) = self.must.last() {
-            return Turn::Ask(read.clone());
+        if let Some(read) = self.required.last() {
+            return RequestStep::Ask(read.clone());
         }
-        let more = self.more.pop().filter(|_| now_ns < self.more_until_ns);
-        more.map_or(Turn::Done, Turn::Ask)
+        let more = self.optional.pop().filter(|_| now_ns < self.optional_until_ns);
+        more.map_or(RequestStep::Done, RequestStep::Ask)
     }
 }

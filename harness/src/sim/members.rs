@@ -6,23 +6,25 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use squall_nemeses::{Answered, Change, Proof};
+use squall_nemeses::{ProbeEvidence, StateTransition, SystemResponse};
 use squall_node::core::ClientRef;
-use squall_node::members::{NodeIndex, Text};
-use squall_node::message::{Outcome as Answer, RequestBody, RequestHeader};
-use squall_node::status::Standing;
+use squall_node::members::{NodeIndex, SharedStr};
+use squall_node::message::{ReplyBody, RequestBody, RequestFrameHeader};
+use squall_node::status::RaftStatus;
 
-use super::play::{NS_PER_MS, Play, Timer};
-use super::store::Store;
-use crate::run::faults::membership::requests::{MemberList, NO_LEADER, PAUSE, SystemRequest};
-use crate::systems::ASK_TIMEOUT;
+use super::simulation::{NS_PER_MS, SimRun, SimTimer};
+use super::store::SimStore;
+use crate::run::faults::membership::requests::{
+    MemberList, NO_LEADER, RETRY_INTERVAL, SystemRequest,
+};
+use crate::systems::QUERY_TIMEOUT;
 
 /// Connection ID of the nemesis, distinct from that of any client.
-pub(super) const CONNECTION: u64 = u64::MAX;
+pub(super) const NEMESIS_CONNECTION: u64 = u64::MAX;
 
 /// Why the nemesis requests a change. The numbers are indices into the schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ChangePurpose {
     Inject(usize),
     Heal(usize),
     /// Reverts a fault that the system never confirmed.
@@ -31,91 +33,96 @@ pub(super) enum Purpose {
 
 /// The membership and leadership changes that the nemesis is still retrying.
 #[derive(Debug, Default)]
-pub(super) struct Asking {
-    open: BTreeMap<u64, Question>,
+pub(super) struct PendingChanges {
+    by_id: BTreeMap<u64, PendingChange>,
     /// The last ID issued; changes and requests share one sequence.
-    last: u64,
+    last_id: u64,
 }
 
-impl Asking {
-    pub(super) fn is_under_way(&self) -> bool {
-        !self.open.is_empty()
+impl PendingChanges {
+    pub(super) fn has_pending(&self) -> bool {
+        !self.by_id.is_empty()
     }
 
-    fn number(&mut self) -> u64 {
-        self.last += 1;
-        self.last
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 }
 
 /// Progress of the requests that make up one membership or leadership change.
 #[derive(Debug)]
-struct Question {
-    purpose: Purpose,
+struct PendingChange {
+    purpose: ChangePurpose,
     /// Requests that are not yet applied, starting with the current one.
     pending: VecDeque<SystemRequest>,
-    bound_ns: u64,
+    timeout_ns: u64,
     /// Time of the current request's first attempt.
     began_ns: u64,
     /// ID and recipient of the request that awaits a response.
     request: Option<(u64, String)>,
-    said: String,
-    proofs: Vec<Proof>,
+    message: String,
+    proofs: Vec<ProbeEvidence>,
 }
 
-impl<S: Store> Play<'_, S> {
+impl<S: SimStore> SimRun<'_, S> {
     /// Starts the requests needed for `change`, retrying each for up to `timeout`. Calls
     /// [`SimRun::on_change_finished`] at the end.
-    pub(super) fn ask_system(&mut self, purpose: Purpose, change: &Change, bound: Duration) {
-        let number = self.asking.number();
-        let question = Question {
+    pub(super) fn request_change(
+        &mut self,
+        purpose: ChangePurpose,
+        change: &StateTransition,
+        timeout: Duration,
+    ) {
+        let id = self.changes.next_id();
+        let pending_change = PendingChange {
             purpose,
-            pending: SystemRequest::of(change).into(),
-            bound_ns: ns(bound),
+            pending: SystemRequest::from_change(change).into(),
+            timeout_ns: to_ns(timeout),
             began_ns: self.cluster.now_ns(),
             request: None,
-            said: NO_LEADER.into(),
+            message: NO_LEADER.into(),
             proofs: Vec::new(),
         };
-        self.asking.open.insert(number, question);
-        self.ask_again(number);
+        self.changes.by_id.insert(id, pending_change);
+        self.advance_change(id);
     }
 
     /// Checks whether the current request of change `id` is applied, and sends it to the leader if
     /// not.
-    pub(super) fn ask_again(&mut self, number: u64) {
+    pub(super) fn advance_change(&mut self, id: u64) {
         let now_ns = self.cluster.now_ns();
-        let leader = self.newest_leader();
-        let Some(question) = self.asking.open.get_mut(&number) else {
+        let leader = self.find_current_leader();
+        let Some(pending_change) = self.changes.by_id.get_mut(&id) else {
             return;
         };
-        let Some(request) = question.pending.front() else {
-            return self.end_question(number);
+        let Some(request) = pending_change.pending.front() else {
+            return self.finish_change(id);
         };
-        if now_ns - question.began_ns >= question.bound_ns {
-            return self.request_ends(number, false);
+        if now_ns - pending_change.began_ns >= pending_change.timeout_ns {
+            return self.finish_request(id, false);
         }
-        let Some((at, standing)) = leader else {
-            return self.call_at(now_ns + ns(PAUSE), Timer::Ask(number));
+        let Some((at, status)) = leader else {
+            return self.schedule(now_ns + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
         };
         let name = self.store.members().name(at).to_string();
         let list = MemberList {
-            voters: &standing.voters,
-            learners: &standing.learners,
-            changing: standing.changing,
+            voters: &status.voters,
+            learners: &status.learners,
+            changing: status.changing,
         };
-        if request.holds(&name, &list) {
-            question.said =
+        if request.is_applied(&name, &list) {
+            pending_change.message =
                 format!("the leader {name} reports that the requested change is in effect");
-            return self.request_ends(number, true);
+            return self.finish_request(id, true);
         }
-        let Some(body) = body_of(&request.rest(&list)) else {
-            return self.call_at(now_ns + ns(PAUSE), Timer::Ask(number));
+        let Some(body) = to_request_body(&request.unapplied_part(&list)) else {
+            return self.schedule(now_ns + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
         };
-        self.asking.last += 1;
-        let request = self.asking.last;
-        question.request = Some((request, name));
-        let header = RequestHeader {
+        self.changes.last_id += 1;
+        let request = self.changes.last_id;
+        pending_change.request = Some((request, name));
+        let header = RequestFrameHeader {
             id: request,
             client: None,
             seq: None,
@@ -123,102 +130,110 @@ impl<S: Store> Play<'_, S> {
             deadline_ms: None,
             lamport: None,
         };
-        let reference = ClientRef { connection: CONNECTION, request };
+        let reference = ClientRef { connection: NEMESIS_CONNECTION, request };
         self.cluster.request(at, reference, header, body);
-        self.call_at(now_ns + ns(ASK_TIMEOUT), Timer::Unheard { question: number, request });
+        self.schedule(
+            now_ns + to_ns(QUERY_TIMEOUT),
+            SimTimer::ChangeTimeout { change: id, request },
+        );
     }
 
     /// Handles the response to one of the nemesis's requests.
-    pub(super) fn system_answered(&mut self, request: u64, answer: &Answer) {
-        let is_of = |question: &Question| {
-            question.request.as_ref().is_some_and(|(open, _)| *open == request)
+    pub(super) fn on_system_response(&mut self, request: u64, response: &ReplyBody) {
+        let is_waiting = |pending_change: &PendingChange| {
+            pending_change.request.as_ref().is_some_and(|(open, _)| *open == request)
         };
-        let Some((number, question)) =
-            self.asking.open.iter_mut().find(|(_, question)| is_of(question))
+        let Some((id, pending_change)) =
+            self.changes.by_id.iter_mut().find(|(_, pending_change)| is_waiting(pending_change))
         else {
             return; // the request has already timed out
         };
-        let number = *number;
-        let leader = question.request.take().map(|(_, leader)| leader).unwrap_or_default();
-        let is_done = matches!(answer, Answer::Members { .. } | Answer::Transferred { .. });
-        question.said = match answer {
-            Answer::Members { .. } | Answer::Transferred { .. } => {
+        let id = *id;
+        let leader = pending_change.request.take().map(|(_, leader)| leader).unwrap_or_default();
+        let is_done = matches!(response, ReplyBody::Members { .. } | ReplyBody::Transferred { .. });
+        pending_change.message = match response {
+            ReplyBody::Members { .. } | ReplyBody::Transferred { .. } => {
                 format!("{leader} carried out the request")
             }
-            Answer::Failed { kind, message, .. } => format!("{leader} refused: {kind}: {message}"),
-            Answer::Unknown { kind, message } => {
+            ReplyBody::Failed { kind, message, .. } => {
+                format!("{leader} refused: {kind}: {message}")
+            }
+            ReplyBody::Unknown { kind, message } => {
                 format!("{leader} did not confirm the request: {kind}: {message}")
             }
             other => format!("{leader} did not confirm the request: unexpected response {other:?}"),
         };
         if is_done {
-            self.request_ends(number, true);
+            self.finish_request(id, true);
         } else {
-            self.call_at(self.cluster.now_ns() + ns(PAUSE), Timer::Ask(number));
+            self.schedule(self.cluster.now_ns() + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
         }
     }
 
     /// Handles the timeout of one of the nemesis's requests, unless it has been answered.
-    pub(super) fn system_unheard(&mut self, number: u64, request: u64) {
-        let question = self.asking.open.get_mut(&number);
-        let Some(question) = question
-            .filter(|question| question.request.as_ref().is_some_and(|(open, _)| *open == request))
-        else {
+    pub(super) fn on_system_timeout(&mut self, id: u64, request: u64) {
+        let pending_change = self.changes.by_id.get_mut(&id);
+        let Some(pending_change) = pending_change.filter(|pending_change| {
+            pending_change.request.as_ref().is_some_and(|(open, _)| *open == request)
+        }) else {
             return;
         };
-        if let Some((_, leader)) = question.request.take() {
-            question.said = format!(
+        if let Some((_, leader)) = pending_change.request.take() {
+            pending_change.message = format!(
                 "{leader} did not confirm the request: no response within {} ms",
-                ASK_TIMEOUT.as_millis()
+                QUERY_TIMEOUT.as_millis()
             );
         }
-        self.call_at(self.cluster.now_ns() + ns(PAUSE), Timer::Ask(number));
+        self.schedule(self.cluster.now_ns() + to_ns(RETRY_INTERVAL), SimTimer::RetryChange(id));
     }
 
-    fn request_ends(&mut self, number: u64, ok: bool) {
+    fn finish_request(&mut self, id: u64, ok: bool) {
         let now_ns = self.cluster.now_ns();
-        let Some(question) = self.asking.open.get_mut(&number) else {
+        let Some(pending_change) = self.changes.by_id.get_mut(&id) else {
             return;
         };
-        question.pending.pop_front();
-        question.proofs.push(Proof::from(Answered {
+        pending_change.pending.pop_front();
+        pending_change.proofs.push(ProbeEvidence::from(SystemResponse {
             ok,
-            said: std::mem::replace(&mut question.said, NO_LEADER.into()),
-            duration_us: (now_ns - question.began_ns) / 1_000,
+            said: std::mem::replace(&mut pending_change.message, NO_LEADER.into()),
+            duration_us: (now_ns - pending_change.began_ns) / 1_000,
         }));
-        question.began_ns = now_ns;
-        self.ask_again(number);
+        pending_change.began_ns = now_ns;
+        self.advance_change(id);
     }
 
-    fn end_question(&mut self, number: u64) {
-        if let Some(question) = self.asking.open.remove(&number) {
-            self.was_asked(question.purpose, question.proofs);
+    fn finish_change(&mut self, id: u64) {
+        if let Some(pending_change) = self.changes.by_id.remove(&id) {
+            self.on_change_finished(pending_change.purpose, pending_change.proofs);
         }
     }
 
     /// Returns the unpaused, self-declared leader with the highest term.
-    fn newest_leader(&self) -> Option<(NodeIndex, Standing)> {
+    fn find_current_leader(&self) -> Option<(NodeIndex, RaftStatus)> {
         let answering = self.cluster.nodes().filter(|at| !self.cluster.is_paused(*at));
         let leading = answering.filter_map(|at| {
             let core = self.cluster.core(at).filter(|core| self.store.is_leader(core))?;
-            Some((at, squall_node::core::Core::standing(core)?))
+            Some((at, squall_node::core::StoreCore::standing(core)?))
         });
-        leading.max_by_key(|(at, standing)| (standing.term, std::cmp::Reverse(*at)))
+        leading.max_by_key(|(at, status)| (status.term, std::cmp::Reverse(*at)))
     }
 }
 
 /// Converts a request to a node message. Returns `None` if nothing is left to change.
-fn body_of(request: &SystemRequest) -> Option<RequestBody> {
-    let texts = |nodes: &[String]| nodes.iter().map(|node| Text::from(node.as_str())).collect();
+fn to_request_body(request: &SystemRequest) -> Option<RequestBody> {
+    let texts =
+        |nodes: &[String]| nodes.iter().map(|node| SharedStr::from(node.as_str())).collect();
     match request {
-        SystemRequest::Members { add, remove } if add.is_empty() && remove.is_empty() => None,
-        SystemRequest::Members { add, remove } => {
+        SystemRequest::ChangeMembers { add, remove } if add.is_empty() && remove.is_empty() => None,
+        SystemRequest::ChangeMembers { add, remove } => {
             Some(RequestBody::Change { add: texts(add), remove: texts(remove) })
         }
-        SystemRequest::Lead(node) => Some(RequestBody::Transfer { to: node.as_str().into() }),
+        SystemRequest::TransferLeadership(node) => {
+            Some(RequestBody::Transfer { to: node.as_str().into() })
+        }
     }
 }
 
-fn ns(duration: Duration) -> u64 {
+fn to_ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).saturating_mul(NS_PER_MS)
 }

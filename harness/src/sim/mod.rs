@@ -19,15 +19,15 @@
 //! writes may be lost or torn; a one-way partition stays one-way; and messages are reordered. It
 //! has no sockets, and therefore no bounded buffers or backpressure.
 
-mod book;
 mod client;
 pub(crate) mod explore;
-pub(crate) mod folder;
+pub(crate) mod export;
 mod load;
 mod members;
 mod nemesis;
-mod play;
+mod recorder;
 pub(crate) mod report;
+mod simulation;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -35,35 +35,35 @@ mod traces;
 
 use std::collections::BTreeMap;
 
+use squall_checker::check::{AvailableTraces, CheckResult, check_history_with};
 use squall_checker::history::History;
-use squall_checker::judge::{Judgement, Traces, judge_with};
 use squall_checker::linearizability::Budget;
 use squall_checker::trace::NodeTraces;
-pub use squall_node::sim::{Counts, Delay, TraceLog, World};
+pub use squall_node::sim::{DelayDistribution, SimCounters, SimEnvironment, SimTraceLog};
 
-use self::play::{Played, play};
-use self::store::{Quorum, Raft};
+use self::simulation::{SimOutput, run_simulation};
+use self::store::{SimQuorumStore, SimRaftStore};
 use crate::plan::Plan;
 use crate::systems::SystemPlan;
 
 /// Linearizability search budget per object, about one second. With many indeterminate operations a
 /// search could take minutes, enough for a hundred other runs. The budget counts steps, so the
 /// verdict does not depend on the machine.
-const BUDGET: Budget = Budget { configurations: 2_000_000, bytes: 1 << 28 };
+const SEARCH_BUDGET: Budget = Budget { configurations: 2_000_000, bytes: 1 << 28 };
 
 /// Options for a simulated run.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
     /// Parameters of the simulated environment. Its `keeps_traces` is ignored: traces are kept
     /// exactly when the run is checked.
-    pub world: World,
+    pub world: SimEnvironment,
     /// Whether to check the run.
-    pub judging: Judging,
+    pub judging: SimCheckMode,
 }
 
 /// Whether a simulated run is checked.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Judging {
+pub enum SimCheckMode {
     /// Applies all relevant rules, as `squall check` does.
     #[default]
     Full,
@@ -79,13 +79,13 @@ pub struct SimReport {
     /// The nodes' traces in the checker's representation; empty if the run was not checked.
     pub traces: NodeTraces,
     /// The traces as the nodes emitted them; empty if the run was not checked.
-    pub logs: Vec<TraceLog>,
+    pub logs: Vec<SimTraceLog>,
     /// The check result, or `None` if the run was not checked.
-    pub judgement: Option<Judgement>,
+    pub judgement: Option<CheckResult>,
     /// A hash of every event, trace line and outcome, in order.
     pub trace_hash: u64,
     /// Counters of the work that the simulator did.
-    pub counts: Counts,
+    pub counts: SimCounters,
 }
 
 /// Simulates a plan. Deterministic: the same plan and options give the same report.
@@ -93,34 +93,48 @@ pub struct SimReport {
 /// # Errors
 /// If the plan is invalid or its system cannot be simulated.
 pub fn simulate(plan: &Plan, options: &Options) -> Result<SimReport, String> {
-    Ok(report(played(plan, options, false)?, options.judging))
+    Ok(build_report(simulate_unchecked(plan, options, false)?, options.judging))
 }
 
 /// Simulates a plan without checking it. With `has_lines`, also serialises the history.
-fn played(plan: &Plan, options: &Options, has_lines: bool) -> Result<Played, String> {
+fn simulate_unchecked(
+    plan: &Plan,
+    options: &Options,
+    has_lines: bool,
+) -> Result<SimOutput, String> {
     plan.validate()?;
-    let plan = &simulated(plan);
-    let world = World { keeps_traces: options.judging == Judging::Full, ..options.world.clone() };
+    let plan = &without_unsupported_faults(plan);
+    let world = SimEnvironment {
+        keeps_traces: options.judging == SimCheckMode::Full,
+        ..options.world.clone()
+    };
     match &plan.system {
-        SystemPlan::Quorum(settings) => play(plan, &Quorum::new(settings)?, world, has_lines),
-        SystemPlan::Raft(settings) => play(plan, &Raft::new(settings)?, world, has_lines),
-        other => Err(no_core(other.name())),
+        SystemPlan::Quorum(settings) => {
+            run_simulation(plan, &SimQuorumStore::new(settings)?, world, has_lines)
+        }
+        SystemPlan::Raft(settings) => {
+            run_simulation(plan, &SimRaftStore::new(settings)?, world, has_lines)
+        }
+        other => Err(unsupported_system_message(other.name())),
     }
 }
 
-fn no_core(system: &str) -> String {
+fn unsupported_system_message(system: &str) -> String {
     format!("`{system}` cannot be simulated: the simulator supports only Squall's built-in stores")
 }
 
 /// Returns whether the named system can be simulated.
-pub(crate) fn has_core(system: &str) -> bool {
+pub(crate) fn is_supported_system(system: &str) -> bool {
     matches!(system, "quorum" | "raft")
 }
 
 /// Returns the fault kinds in `plan` that cannot be simulated, with the reason for each.
-pub(crate) fn refusals(plan: &Plan) -> BTreeMap<String, String> {
+pub(crate) fn unsupported_faults(plan: &Plan) -> BTreeMap<String, String> {
     let refused = plan.schedule.iter().filter_map(|injection| {
-        Some((injection.fault.kind().to_owned(), nemesis::refusal(injection)?.to_owned()))
+        Some((
+            injection.fault.kind().to_owned(),
+            nemesis::unsupported_reason(injection)?.to_owned(),
+        ))
     });
     refused.collect()
 }
@@ -129,43 +143,53 @@ pub(crate) fn refusals(plan: &Plan) -> BTreeMap<String, String> {
 ///
 /// # Errors
 /// The message names the unsupported system or feature.
-pub(crate) fn check(plan: &Plan) -> Result<(), String> {
-    let asked = [
+pub(crate) fn check_supported(plan: &Plan) -> Result<(), String> {
+    let features = [
         (plan.has_latency(), "a topology with latencies"),
         (plan.balancer, "a load balancer"),
         (plan.overlay.is_some(), "an overlay network"),
         (plan.pcap, "packet capture"),
     ];
-    if !has_core(plan.system.name()) {
-        return Err(no_core(plan.system.name()));
+    if !is_supported_system(plan.system.name()) {
+        return Err(unsupported_system_message(plan.system.name()));
     }
-    match asked.into_iter().find(|(is_asked, _)| *is_asked) {
-        Some((_, what)) => Err(format!("the simulator does not support {what}")),
+    match features.into_iter().find(|(is_required, _)| *is_required) {
+        Some((_, feature)) => Err(format!("the simulator does not support {feature}")),
         None => Ok(()),
     }
 }
 
 /// Returns `plan` without the faults that cannot be simulated.
-fn simulated(plan: &Plan) -> Plan {
+fn without_unsupported_faults(plan: &Plan) -> Plan {
     let mut simulated = plan.clone();
-    simulated.leave_out(&refusals(plan));
+    simulated.remove_fault_kinds(&unsupported_faults(plan));
     // The faults that would use spare nodes have been left out.
     simulated.spares = 0;
     simulated
 }
 
-fn report(played: Played, judging: Judging) -> SimReport {
-    let Played { history, logs, trace_hash, counts, .. } = played;
-    let (traces, judgement) = match judging {
-        Judging::Nothing => (NodeTraces::default(), None),
-        Judging::Full => {
-            let traces = traces::read(&logs);
-            let options =
-                squall_checker::linearizability::Options { budget: BUDGET, ..Default::default() };
-            let judging = squall_checker::judge::Judging { options, ..Default::default() };
-            let judgement = judge_with(&history, Traces::AtHand(&traces), &judging);
-            (traces, Some(judgement))
+fn build_report(output: SimOutput, judging: SimCheckMode) -> SimReport {
+    let SimOutput { history, logs, trace_hash, counts, .. } = output;
+    let (traces, check_result) = match judging {
+        SimCheckMode::Nothing => (NodeTraces::default(), None),
+        SimCheckMode::Full => {
+            let traces = traces::convert_traces(&logs);
+            let options = squall_checker::linearizability::Options {
+                budget: SEARCH_BUDGET,
+                ..Default::default()
+            };
+            let judging = squall_checker::check::CheckOptions { options, ..Default::default() };
+            let check_result =
+                check_history_with(&history, AvailableTraces::AtHand(&traces), &judging);
+            (traces, Some(check_result))
         }
     };
-    SimReport { history, traces, logs, judgement, trace_hash, counts }
+    SimReport { history, traces, logs, judgement: check_result, trace_hash, counts }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    DelayDistribution as Delay, SimCheckMode as Judging, SimCounters as Counts,
+    SimEnvironment as World, SimTraceLog as TraceLog,
+};

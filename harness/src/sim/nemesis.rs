@@ -9,31 +9,32 @@ use std::sync::Arc;
 
 use litemap::LiteMap;
 use serde_json::{Value, json};
-use squall_checker::history::mark::{FaultStage, Finding, Stage};
+use squall_checker::history::mark::{FaultStage, HarnessFinding, InjectionStage};
 use squall_checker::sorting;
-use squall_nemeses::clock::Course;
+use squall_nemeses::clock::ClockTrajectory;
 use squall_nemeses::{
-    Asks, Change, Fault, KeyRoles, Mechanism, Proof, Receipt, Resolved, Roles, State, World,
+    ActiveFaults, DesiredState, Fault, FaultMechanism, KeyRoles, ObservedRoles, ProbeEvidence,
+    Receipt, ResolvedFault, RoleQuery, StateTransition,
 };
-use squall_node::core::Core;
+use squall_node::core::StoreCore;
 use squall_node::members::NodeIndex;
 
-use super::members::Purpose;
-use super::play::{NS_PER_MS, Play, Timer, is_leader};
-use super::store::Store;
+use super::members::ChangePurpose;
+use super::simulation::{NS_PER_MS, SimRun, SimTimer, is_leader};
+use super::store::SimStore;
 use crate::codec;
 use crate::plan::Injection;
-use crate::run::faults::ELECTION_BOUND;
-use crate::run::faults::membership::requests::{HEAL_BOUND, INJECT_BOUND};
+use crate::run::faults::ELECTION_TIMEOUT;
+use crate::run::faults::membership::requests::{HEAL_TIMEOUT, INJECT_TIMEOUT};
 
 /// The fault state of a simulated run.
 #[derive(Debug, Default)]
-pub(super) struct Nemesis {
-    world: World,
+pub(super) struct SimNemesis {
+    active_faults: ActiveFaults,
     /// The wall clocks of all nodes that have had a clock fault.
-    clocks: LiteMap<String, Course>,
+    clocks: LiteMap<String, ClockTrajectory>,
     /// The resolved targets of each active fault, by schedule index.
-    resolved: LiteMap<usize, Resolved>,
+    resolved: LiteMap<usize, ResolvedFault>,
     /// Active faults that the system did not confirm. They may have taken effect, or do so later.
     unconfirmed: BTreeSet<usize>,
     /// Faults that are waiting for a target, such as a leader, to exist.
@@ -43,68 +44,74 @@ pub(super) struct Nemesis {
 /// Interval between attempts to resolve a waiting fault's targets.
 const POLL_NS: u64 = 50 * NS_PER_MS;
 
-impl Nemesis {
-    pub(super) fn is_at_work(&self) -> bool {
+impl SimNemesis {
+    pub(super) fn has_active_faults(&self) -> bool {
         !self.resolved.is_empty()
     }
 }
 
-impl<S: Store> Play<'_, S> {
+impl<S: SimStore> SimRun<'_, S> {
     /// Injects the fault at `index` in the schedule.
-    pub(super) fn inject(&mut self, place: usize) {
-        let injection = &self.plan.schedule[place];
+    pub(super) fn inject(&mut self, index: usize) {
+        let injection = &self.plan.schedule[index];
         let (id, fault) = (injection.id, &injection.fault);
-        if !self.nemesis.waiting.remove(&place) {
-            let asked = codec::value(fault);
-            self.stage(fault, FaultStage { asked: Some(asked), ..stage(id, Stage::Asked) });
+        if !self.nemesis.waiting.remove(&index) {
+            let requested = codec::to_value(fault);
+            self.record_stage(
+                fault,
+                FaultStage { asked: Some(requested), ..new_stage(id, InjectionStage::Asked) },
+            );
         }
-        let skip = |why: String| FaultStage { reason: Some(why), ..stage(id, Stage::Skipped) };
-        let mut roles = self.find_roles(injection.asks());
-        if let Some(struck) = &injection.struck {
-            roles.key.clone_from(&struck.key);
-            roles.struck = Some(struck.clone());
-        }
-        let resolved = match fault.resolve(&self.names, &self.state_now(), &roles) {
-            Ok(resolved) => resolved,
-            Err(_) if self.can_wait(place) => {
-                self.nemesis.waiting.insert(place);
-                return self.call_at(self.cluster.now_ns() + POLL_NS, Timer::Inject(place));
-            }
-            Err(skipped) => return self.stage(fault, skip(skipped.to_string())),
+        let skip = |why: String| FaultStage {
+            reason: Some(why),
+            ..new_stage(id, InjectionStage::Skipped)
         };
-        let before = self.nemesis.world.desired();
-        self.nemesis.world.inject(id, resolved.state.clone());
-        let change = self.nemesis.world.desired().change_from(&before);
-        self.change(&change);
-        self.nemesis.resolved.insert(place, resolved);
-        // Membership and leadership faults have to be carried out by the system.
-        if fault.mechanism() == Mechanism::System {
-            return self.ask_system(Purpose::Inject(place), &change, INJECT_BOUND);
+        let mut roles = self.find_roles(injection.required_lookups());
+        if let Some(targets) = &injection.struck {
+            roles.key.clone_from(&targets.key);
+            roles.struck = Some(targets.clone());
         }
-        let does_something = change != Change::default()
-            || matches!(fault.mechanism(), Mechanism::Cuts | Mechanism::Clocks);
-        let probe = self.probe(does_something);
-        self.applied(place, probe);
+        let resolved = match fault.resolve(&self.names, &self.current_state(), &roles) {
+            Ok(resolved) => resolved,
+            Err(_) if self.can_wait(index) => {
+                self.nemesis.waiting.insert(index);
+                return self.schedule(self.cluster.now_ns() + POLL_NS, SimTimer::Inject(index));
+            }
+            Err(skipped) => return self.record_stage(fault, skip(skipped.to_string())),
+        };
+        let before = self.nemesis.active_faults.desired();
+        self.nemesis.active_faults.inject(id, resolved.state.clone());
+        let change = self.nemesis.active_faults.desired().change_from(&before);
+        self.apply_change(&change);
+        self.nemesis.resolved.insert(index, resolved);
+        // Membership and leadership faults have to be carried out by the system.
+        if fault.mechanism() == FaultMechanism::System {
+            return self.request_change(ChangePurpose::Inject(index), &change, INJECT_TIMEOUT);
+        }
+        let has_effect = change != StateTransition::default()
+            || matches!(fault.mechanism(), FaultMechanism::Cuts | FaultMechanism::Clocks);
+        let probe = self.probe_cluster(has_effect);
+        self.record_applied(index, probe);
     }
 
     /// Returns whether a fault without targets may be retried. As in a real run, the last fault of
     /// its kind waits as long as it can still last its full duration, and others wait for one
     /// election.
-    fn can_wait(&self, place: usize) -> bool {
-        let (injection, timing) = (&self.plan.schedule[place], self.plan.timing);
-        let election_ms = ELECTION_BOUND.as_millis() as u64;
+    fn can_wait(&self, index: usize) -> bool {
+        let (injection, timing) = (&self.plan.schedule[index], self.plan.timing);
+        let election_ms = ELECTION_TIMEOUT.as_millis() as u64;
         let kind = injection.fault.kind();
-        let is_last = self.plan.schedule[place + 1..].iter().all(|it| it.fault.kind() != kind);
+        let is_last = self.plan.schedule[index + 1..].iter().all(|it| it.fault.kind() != kind);
         let end_ms = (timing.warm_up_ms + timing.storm_ms).saturating_sub(injection.for_ms);
         let until_ms = if is_last { end_ms } else { end_ms.min(injection.at_ms + election_ms) };
         self.cluster.now_ns() + POLL_NS <= self.began_ns + until_ms * NS_PER_MS
     }
 
     /// Records that the fault at `index` was applied and probed, and schedules its healing.
-    fn applied(&mut self, place: usize, probe: Value) {
-        let injection = &self.plan.schedule[place];
+    fn record_applied(&mut self, index: usize, probe: Value) {
+        let injection = &self.plan.schedule[index];
         let (id, fault) = (injection.id, &injection.fault);
-        let receipt = self.nemesis.resolved.get(&place).map(|resolved| Receipt {
+        let receipt = self.nemesis.resolved.get(&index).map(|resolved| Receipt {
             back_end: "simulator".to_owned(),
             resolved: resolved.clone(),
             links: None,
@@ -113,108 +120,120 @@ impl<S: Store> Play<'_, S> {
             waited_ms: 0,
             trigger: None,
         });
-        let resolved = receipt.map(|receipt| codec::value(&receipt));
-        self.stage(fault, FaultStage { resolved, ..stage(id, Stage::Applied) });
-        self.stage(fault, FaultStage { probe: Some(probe), ..stage(id, Stage::Probed) });
-        self.call_at(self.cluster.now_ns() + injection.for_ms * NS_PER_MS, Timer::Heal(place));
+        let resolved = receipt.map(|receipt| codec::to_value(&receipt));
+        self.record_stage(fault, FaultStage { resolved, ..new_stage(id, InjectionStage::Applied) });
+        self.record_stage(
+            fault,
+            FaultStage { probe: Some(probe), ..new_stage(id, InjectionStage::Probed) },
+        );
+        self.schedule(self.cluster.now_ns() + injection.for_ms * NS_PER_MS, SimTimer::Heal(index));
     }
 
     /// Records the outcome of a membership or leadership change.
-    pub(super) fn was_asked(&mut self, purpose: Purpose, proofs: Vec<Proof>) {
-        let unanswered =
+    pub(super) fn on_change_finished(
+        &mut self,
+        purpose: ChangePurpose,
+        proofs: Vec<ProbeEvidence>,
+    ) {
+        let failure =
             proofs.iter().filter_map(|proof| proof.answered.as_ref()).find(|answered| !answered.ok);
-        match (purpose, unanswered) {
-            (Purpose::Inject(place), None) => {
+        match (purpose, failure) {
+            (ChangePurpose::Inject(index), None) => {
                 let probe = proofs.into_iter().next();
                 let probe = probe
                     .map_or(json!({"ok": false, "reason": "the fault changed nothing"}), |proof| {
-                        codec::value(&proof)
+                        codec::to_value(&proof)
                     });
-                self.applied(place, probe);
+                self.record_applied(index, probe);
             }
-            (Purpose::Inject(place), Some(answered)) => {
-                let injection = &self.plan.schedule[place];
+            (ChangePurpose::Inject(index), Some(answered)) => {
+                let injection = &self.plan.schedule[index];
                 let reason = format!(
                     "{}; the fault will still be healed on schedule, in case it takes effect later",
                     answered.said
                 );
-                self.stage(
+                self.record_stage(
                     &injection.fault,
-                    FaultStage { reason: Some(reason), ..stage(injection.id, Stage::Skipped) },
+                    FaultStage {
+                        reason: Some(reason),
+                        ..new_stage(injection.id, InjectionStage::Skipped)
+                    },
                 );
-                self.nemesis.unconfirmed.insert(place);
-                self.call_at(
+                self.nemesis.unconfirmed.insert(index);
+                self.schedule(
                     self.cluster.now_ns() + injection.for_ms * NS_PER_MS,
-                    Timer::Heal(place),
+                    SimTimer::Heal(index),
                 );
             }
             // A cluster that cannot re-add a member has lost liveness. That is for the checker to
             // report, and is not a harness error.
-            (Purpose::Heal(place), _) => {
+            (ChangePurpose::Heal(index), _) => {
                 let probe = match proofs.into_iter().next() {
-                    Some(proof) => json!({"ok": true, "proof": codec::value(&proof)}),
+                    Some(proof) => json!({"ok": true, "proof": codec::to_value(&proof)}),
                     None => json!({"ok": true, "reason": "there is nothing to heal"}),
                 };
-                self.healed(place, probe);
+                self.record_healed(index, probe);
             }
-            (Purpose::Undo, _) => {}
+            (ChangePurpose::Undo, _) => {}
         }
-        self.calm_down();
+        self.try_begin_recovery();
     }
 
     /// Heals the fault at `index` in the schedule.
-    pub(super) fn heal(&mut self, place: usize) {
-        let injection = &self.plan.schedule[place];
+    pub(super) fn heal(&mut self, index: usize) {
+        let injection = &self.plan.schedule[index];
         let (id, fault) = (injection.id, &injection.fault);
-        let is_confirmed = !self.nemesis.unconfirmed.remove(&place);
+        let is_confirmed = !self.nemesis.unconfirmed.remove(&index);
         if is_confirmed {
-            self.stage(fault, stage(id, Stage::HealAsked));
+            self.record_stage(fault, new_stage(id, InjectionStage::HealAsked));
         }
-        let before = self.nemesis.world.desired();
-        self.nemesis.world.heal(id);
-        self.nemesis.resolved.remove(&place);
-        let change = self.nemesis.world.desired().change_from(&before);
+        let before = self.nemesis.active_faults.desired();
+        self.nemesis.active_faults.heal(id);
+        self.nemesis.resolved.remove(&index);
+        let change = self.nemesis.active_faults.desired().change_from(&before);
         match fault.mechanism() {
-            _ if !is_confirmed => self.ask_system(Purpose::Undo, &change, HEAL_BOUND),
-            Mechanism::System => self.ask_system(Purpose::Heal(place), &change, HEAL_BOUND),
+            _ if !is_confirmed => self.request_change(ChangePurpose::Undo, &change, HEAL_TIMEOUT),
+            FaultMechanism::System => {
+                self.request_change(ChangePurpose::Heal(index), &change, HEAL_TIMEOUT)
+            }
             // Faults that cannot be simulated never get here.
             _ => {
-                self.change(&change);
-                let probe = self.probe(true);
-                self.healed(place, probe);
+                self.apply_change(&change);
+                let probe = self.probe_cluster(true);
+                self.record_healed(index, probe);
             }
         }
     }
 
-    fn healed(&mut self, place: usize, probe: Value) {
-        let injection = &self.plan.schedule[place];
-        self.stage(
+    fn record_healed(&mut self, index: usize, probe: Value) {
+        let injection = &self.plan.schedule[index];
+        self.record_stage(
             &injection.fault,
-            FaultStage { probe: Some(probe), ..stage(injection.id, Stage::Healed) },
+            FaultStage { probe: Some(probe), ..new_stage(injection.id, InjectionStage::Healed) },
         );
     }
 
-    fn stage(&mut self, fault: &Fault, stage: FaultStage) {
-        self.book.fault(self.cluster.now_ns(), fault.kind(), &stage);
+    fn record_stage(&mut self, fault: &Fault, stage: FaultStage) {
+        self.recorder.record_fault_stage(self.cluster.now_ns(), fault.kind(), &stage);
     }
 
     /// Returns the faults' desired state, extended by the nodes that are down for other reasons.
-    fn state_now(&self) -> State {
-        let mut now = self.nemesis.world.desired();
-        let is_down = |name: &&String| !self.cluster.is_up(self.place_of(name));
-        now.down.extend(self.names.iter().filter(is_down).cloned());
-        now
+    fn current_state(&self) -> DesiredState {
+        let mut state = self.nemesis.active_faults.desired();
+        let is_down = |name: &&String| !self.cluster.is_up(self.node_index(name));
+        state.down.extend(self.names.iter().filter(is_down).cloned());
+        state
     }
 
     /// Determines the node roles and key replicas that `query` requires.
-    fn find_roles(&self, asks: Asks) -> Roles {
+    fn find_roles(&self, query: RoleQuery) -> ObservedRoles {
         let leads = |at: &NodeIndex| is_leader(self.store, &self.cluster, *at);
-        let leader = self.cluster.nodes().find(leads).filter(|_| asks.leader);
-        let key = asks.key_pick.and_then(|pick| {
+        let leader = self.cluster.nodes().find(leads).filter(|_| query.leader);
+        let key = query.key_pick.and_then(|pick| {
             let keys: BTreeSet<&Arc<str>> =
-                sorting::set(self.clients.iter().filter_map(|client| client.key.as_ref()));
-            let place = (pick as usize).checked_rem(keys.len())?;
-            let key = keys.into_iter().nth(place)?;
+                sorting::collect_set(self.clients.iter().filter_map(|client| client.key.as_ref()));
+            let index = (pick as usize).checked_rem(keys.len())?;
+            let key = keys.into_iter().nth(index)?;
             Some(KeyRoles {
                 key: key.to_string(),
                 coordinator: None,
@@ -222,43 +241,45 @@ impl<S: Store> Play<'_, S> {
             })
         });
         let name = |at: NodeIndex| self.store.members().name(at).to_string();
-        let standing = |at: NodeIndex| Some((name(at), Core::standing(self.cluster.core(at)?)?));
+        let status = |at: NodeIndex| Some((name(at), StoreCore::standing(self.cluster.core(at)?)?));
         let runs = |at: &NodeIndex| !self.cluster.is_paused(*at);
-        let standings: Vec<_> = self.cluster.nodes().filter(runs).filter_map(standing).collect();
+        let statuses: Vec<_> = self.cluster.nodes().filter(runs).filter_map(status).collect();
         let campaigns = |role: &str| matches!(role, "candidate" | "pre-candidate");
-        let candidate = standings.iter().find(|(_, standing)| campaigns(&standing.role));
-        let logs = standings
-            .iter()
-            .map(|(name, standing)| (name.clone(), (standing.last_term, standing.last)));
-        Roles {
+        let candidate = statuses.iter().find(|(_, status)| campaigns(&status.role));
+        let logs =
+            statuses.iter().map(|(name, status)| (name.clone(), (status.last_term, status.last)));
+        ObservedRoles {
             leader: leader.map(name),
-            candidate: candidate.filter(|_| asks.candidate).map(|(name, _)| name.clone()),
-            logs: logs.filter(|_| asks.logs).collect(),
+            candidate: candidate.filter(|_| query.candidate).map(|(name, _)| name.clone()),
+            logs: logs.filter(|_| query.logs).collect(),
             source: None,
             key,
             struck: None,
         }
     }
 
-    fn change(&mut self, change: &Change) {
+    fn apply_change(&mut self, change: &StateTransition) {
         for (name, skew) in &change.clocks {
-            let course = self.nemesis.clocks.entry(name.clone()).or_default();
-            *course = course.set(skew, signed(self.cluster.true_wall_ns()));
-            let slot = course.slot();
-            let shows = move |true_ns: u64| slot.shows(signed(true_ns)).unsigned_abs();
-            self.cluster.set_wall_clock(self.place_of(name), shows);
+            let clock = self.nemesis.clocks.entry(name.clone()).or_default();
+            *clock = clock.with_skew(skew, to_signed_ns(self.cluster.true_wall_ns()));
+            let slot = clock.params();
+            let wall_clock =
+                move |true_ns: u64| slot.skewed_time_ns(to_signed_ns(true_ns)).unsigned_abs();
+            self.cluster.set_wall_clock(self.node_index(name), wall_clock);
         }
         if let Some(cuts) = &change.cuts {
-            let cuts =
-                cuts.iter().map(|(from, to)| (self.place_of(from), self.place_of(to))).collect();
+            let cuts = cuts
+                .iter()
+                .map(|(from, to)| (self.node_index(from), self.node_index(to)))
+                .collect();
             self.cluster.set_cuts(&cuts);
         }
         for name in &change.kill {
-            let at = self.place_of(name);
+            let at = self.node_index(name);
             if self.cluster.is_up(at) {
                 self.cluster.kill(at);
                 self.reset_connections(at);
-                self.find(&Finding::Exit {
+                self.record_finding(&HarnessFinding::Exit {
                     node: name.clone(),
                     expected: true,
                     status: "killed by a simulated power loss".into(),
@@ -267,26 +288,26 @@ impl<S: Store> Play<'_, S> {
             }
         }
         for name in &change.resume {
-            self.cluster.resume(self.place_of(name));
+            self.cluster.resume(self.node_index(name));
         }
         for name in &change.restart {
-            self.cluster.start(self.place_of(name));
+            self.cluster.start(self.node_index(name));
         }
         for name in &change.pause {
-            self.cluster.pause(self.place_of(name));
+            self.cluster.pause(self.node_index(name));
         }
     }
 
     /// Checks that the cluster's processes, links and clocks match the desired state of all active
     /// faults.
-    fn probe(&self, does_something: bool) -> Value {
-        if !does_something {
+    fn probe_cluster(&self, has_effect: bool) -> Value {
+        if !has_effect {
             return json!({"ok": false, "reason": "the fault changed nothing"});
         }
-        let wanted = self.nemesis.world.desired();
-        let unlike = self.names.iter().find(|name| {
-            let (at, is_down) = (self.place_of(name), wanted.down.contains(*name));
-            let is_paused = wanted.paused.contains(*name) && !is_down;
+        let desired = self.nemesis.active_faults.desired();
+        let wrong_node = self.names.iter().find(|name| {
+            let (at, is_down) = (self.node_index(name), desired.down.contains(*name));
+            let is_paused = desired.paused.contains(*name) && !is_down;
             // A node that exited on its own is reported separately.
             (is_down && self.cluster.is_up(at))
                 || (self.cluster.is_up(at) && self.cluster.is_paused(at) != is_paused)
@@ -295,47 +316,49 @@ impl<S: Store> Play<'_, S> {
             .names
             .iter()
             .flat_map(|from| self.names.iter().map(move |to| (from.clone(), to.clone())));
-        let unlike_link = links.filter(|(from, to)| from != to).find(|pair| {
-            let is_cut = self.cluster.is_cut(self.place_of(&pair.0), self.place_of(&pair.1));
-            is_cut != wanted.cuts.contains(pair)
+        let wrong_link = links.filter(|(from, to)| from != to).find(|pair| {
+            let is_cut = self.cluster.is_cut(self.node_index(&pair.0), self.node_index(&pair.1));
+            is_cut != desired.cuts.contains(pair)
         });
         let true_ns = self.cluster.true_wall_ns();
-        let unlike_clock = self.nemesis.clocks.iter().find(|(name, course)| {
-            let is_as_wanted =
-                wanted.clocks.get(*name).cloned().unwrap_or_default() == *course.skew();
-            let shown = signed(self.cluster.wall_ns(self.place_of(name)));
-            !is_as_wanted || shown != course.slot().shows(signed(true_ns))
+        let wrong_clock = self.nemesis.clocks.iter().find(|(name, clock)| {
+            let is_as_desired =
+                desired.clocks.get(*name).cloned().unwrap_or_default() == *clock.skew();
+            let actual_ns = to_signed_ns(self.cluster.wall_ns(self.node_index(name)));
+            !is_as_desired || actual_ns != clock.params().skewed_time_ns(to_signed_ns(true_ns))
         });
-        if let Some((node, _)) = unlike_clock {
+        if let Some((node, _)) = wrong_clock {
             return json!({"ok": false, "clock": node});
         }
-        match (unlike, unlike_link) {
+        match (wrong_node, wrong_link) {
             (None, None) => json!({"ok": true}),
             (Some(node), _) => json!({"ok": false, "node": node}),
             (_, Some(link)) => json!({"ok": false, "link": link}),
         }
     }
 
-    fn place_of(&self, name: &str) -> NodeIndex {
+    fn node_index(&self, name: &str) -> NodeIndex {
         self.store.members().index(name).expect("a valid plan names members only")
     }
 }
 
 /// Converts a Unix time in nanoseconds to `i64`, which is lossless until the year 2262.
-fn signed(ns: u64) -> i64 {
+fn to_signed_ns(ns: u64) -> i64 {
     i64::try_from(ns).unwrap_or(i64::MAX)
 }
 
 /// Returns why `injection` cannot be simulated, or `None` if it can.
-pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
+pub(super) fn unsupported_reason(injection: &Injection) -> Option<&'static str> {
     match injection.fault.mechanism() {
         _ if injection.fault.pulse().is_some() => {
             Some("the simulator does not support faults that repeatedly kill or pause a node")
         }
-        _ if injection.fault.info().is_by_domain() => {
+        _ if injection.fault.info().targets_failure_domain() => {
             Some("simulated nodes have no racks or zones")
         }
-        _ if injection.fault.takes_spares() > 0 => Some("a simulated cluster has no spare nodes"),
+        _ if injection.fault.n_spares_needed() > 0 => {
+            Some("a simulated cluster has no spare nodes")
+        }
         _ if matches!(injection.fault, Fault::Secede(_)) => Some(
             "the simulator does not support the `secede` fault, which sends a membership \
                  change to an isolated leader; simulated membership changes always go to the most \
@@ -344,18 +367,18 @@ pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
         _ if injection.when.is_some() => {
             Some("the simulator triggers faults only by time, not by events")
         }
-        Mechanism::Cuts
-        | Mechanism::Life
-        | Mechanism::Motion
-        | Mechanism::Clocks
-        | Mechanism::System => None,
-        Mechanism::Links => Some("simulated network links can be cut, but not degraded"),
-        Mechanism::Limits => Some("the simulator does not support CPU or memory limits"),
-        Mechanism::Disks => {
+        FaultMechanism::Cuts
+        | FaultMechanism::Life
+        | FaultMechanism::Motion
+        | FaultMechanism::Clocks
+        | FaultMechanism::System => None,
+        FaultMechanism::Links => Some("simulated network links can be cut, but not degraded"),
+        FaultMechanism::Limits => Some("the simulator does not support CPU or memory limits"),
+        FaultMechanism::Disks => {
             Some("the simulator supports no disk faults other than the power loss of a whole node")
         }
-        Mechanism::Certificates => Some("simulated nodes do not use TLS"),
-        Mechanism::Balancer => {
+        FaultMechanism::Certificates => Some("simulated nodes do not use TLS"),
+        FaultMechanism::Balancer => {
             Some("simulated clients connect directly to the nodes, without a load balancer")
         }
         _ => Some("the simulator does not support this fault"),
@@ -363,6 +386,6 @@ pub(super) fn refusal(injection: &Injection) -> Option<&'static str> {
 }
 
 /// Returns a stage record with no optional fields set.
-fn stage(id: u64, stage: Stage) -> FaultStage {
+fn new_stage(id: u64, stage: InjectionStage) -> FaultStage {
     FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None }
 }

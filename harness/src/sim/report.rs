@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use squall_checker::verdict::Verdict;
 
-use crate::report::words::{count, plural, shown, significant_percent};
-use crate::results::coverage::{Coverage, describe_rare, rare_states};
-use crate::sim::explore::Outcome;
-use crate::statistics::{rate_at_most, wilson};
+use crate::report::formatting::{escape_text, format_count, plural, significant_percent};
+use crate::results::coverage::{RunCoverage, describe_rare, rare_states};
+use crate::sim::explore::SimRunSummary;
+use crate::statistics::{rate_upper_bound, wilson_interval};
 
 /// Maximum number of additional seeds listed for a failure group.
 const SEEDS_MAX: usize = 4;
@@ -18,7 +18,7 @@ const SEEDS_MAX: usize = 4;
 const UNDECIDED_PERCENT_MAX: u64 = 1;
 
 /// Aggregated results of many simulated runs.
-pub(crate) struct Explored {
+pub(crate) struct SimCampaignSummary {
     system: String,
     /// The command that reproduces a run, without its seed.
     command: String,
@@ -26,7 +26,7 @@ pub(crate) struct Explored {
     /// Number of inconclusive runs, by reason.
     undecided: BTreeMap<String, u64>,
     worst: Verdict,
-    groups: BTreeMap<String, Hits>,
+    groups: BTreeMap<String, SimFailureGroup>,
     faults: BTreeMap<String, u64>,
     /// Number of runs that reached each rare state.
     rare: BTreeMap<String, u64>,
@@ -34,20 +34,20 @@ pub(crate) struct Explored {
 }
 
 /// Simulated runs that are considered to have the same failure.
-pub(crate) struct Hits {
+pub(crate) struct SimFailureGroup {
     number: u64,
     /// Seed of the group's lowest-numbered run.
     pub(crate) seed: u64,
     message: String,
-    hits: u64,
-    more: Vec<u64>,
+    n_runs: u64,
+    other_seeds: Vec<u64>,
     /// Directory in which that run was saved.
-    pub(crate) folder: Option<String>,
+    pub(crate) run_dir: Option<String>,
 }
 
-impl Explored {
-    pub(crate) fn new(system: &str, command: String) -> Explored {
-        Explored {
+impl SimCampaignSummary {
+    pub(crate) fn new(system: &str, command: String) -> SimCampaignSummary {
+        SimCampaignSummary {
             system: system.to_owned(),
             command,
             valid: 0,
@@ -61,17 +61,17 @@ impl Explored {
     }
 
     /// Adds the result of run `number`. Runs may be added in any order.
-    pub(crate) fn take(&mut self, number: u64, seed: u64, outcome: Outcome) {
-        let Outcome { verdict, group, message, coverage } = outcome;
-        let Coverage { faults, rare, .. } = coverage;
-        for (kind, hits) in faults {
-            *self.faults.entry(kind).or_default() += u64::from(hits);
+    pub(crate) fn add_run(&mut self, number: u64, seed: u64, outcome: SimRunSummary) {
+        let SimRunSummary { verdict, group, message, coverage } = outcome;
+        let RunCoverage { faults, rare, .. } = coverage;
+        for (kind, count) in faults {
+            *self.faults.entry(kind).or_default() += u64::from(count);
         }
         for state in rare {
             *self.rare.entry(state).or_default() += 1;
         }
         match (group, verdict) {
-            (Some(group), _) => self.hit(group, number, seed, message),
+            (Some(group), _) => self.add_failure(group, number, seed, message),
             (None, Some(Verdict::Valid)) => self.valid += 1,
             (None, verdict) => {
                 let verdict = verdict.unwrap_or(Verdict::HarnessError);
@@ -81,118 +81,120 @@ impl Explored {
         }
     }
 
-    fn hit(&mut self, group: String, number: u64, seed: u64, message: String) {
-        let first = || Hits {
+    fn add_failure(&mut self, group: String, number: u64, seed: u64, message: String) {
+        let first = || SimFailureGroup {
             number,
             seed,
             message: message.clone(),
-            hits: 0,
-            more: Vec::new(),
-            folder: None,
+            n_runs: 0,
+            other_seeds: Vec::new(),
+            run_dir: None,
         };
-        let hits = self.groups.entry(group).or_insert_with(first);
-        if number < hits.number {
-            hits.more.push(hits.seed);
-            (hits.number, hits.seed, hits.message) = (number, seed, message);
-        } else if hits.hits > 0 {
-            hits.more.push(seed);
+        let failures = self.groups.entry(group).or_insert_with(first);
+        if number < failures.number {
+            failures.other_seeds.push(failures.seed);
+            (failures.number, failures.seed, failures.message) = (number, seed, message);
+        } else if failures.n_runs > 0 {
+            failures.other_seeds.push(seed);
         }
-        hits.more.truncate(SEEDS_MAX);
-        hits.hits += 1;
+        failures.other_seeds.truncate(SEEDS_MAX);
+        failures.n_runs += 1;
     }
 
     /// Returns the failure groups, so that the caller can set their run directories.
-    pub(crate) fn groups_mut(&mut self) -> impl Iterator<Item = &mut Hits> {
+    pub(crate) fn groups_mut(&mut self) -> impl Iterator<Item = &mut SimFailureGroup> {
         self.groups.values_mut()
     }
 
-    fn invalid(&self) -> u64 {
-        self.groups.values().map(|hits| hits.hits).sum()
+    fn n_invalid(&self) -> u64 {
+        self.groups.values().map(|group| group.n_runs).sum()
     }
 
     fn n_undecided(&self) -> u64 {
         self.undecided.values().sum()
     }
 
-    pub(crate) fn runs(&self) -> u64 {
-        self.valid + self.invalid() + self.n_undecided()
+    pub(crate) fn n_runs(&self) -> u64 {
+        self.valid + self.n_invalid() + self.n_undecided()
     }
 
     /// Returns the overall verdict of all runs.
     pub(crate) fn verdict(&self) -> Verdict {
         match self.n_undecided() {
             _ if !self.groups.is_empty() => Verdict::Invalid,
-            undecided if undecided == self.runs() => self.worst,
-            undecided if undecided * 100 > self.runs() * UNDECIDED_PERCENT_MAX => Verdict::Unknown,
+            undecided if undecided == self.n_runs() => self.worst,
+            undecided if undecided * 100 > self.n_runs() * UNDECIDED_PERCENT_MAX => {
+                Verdict::Unknown
+            }
             _ => Verdict::Valid,
         }
     }
 }
 
 /// Formats the summary for the terminal.
-pub(crate) fn text(explored: &Explored) -> String {
+pub(crate) fn format_summary(summary: &SimCampaignSummary) -> String {
     let mut text = String::new();
-    let (runs, groups) = (explored.runs(), explored.groups.len() as u64);
+    let (runs, groups) = (summary.n_runs(), summary.groups.len() as u64);
     let found =
         if groups == 0 { "no violation".into() } else { plural(groups, "distinct failure") };
-    let verdict = explored.verdict().to_string().to_uppercase();
+    let verdict = summary.verdict().to_string().to_uppercase();
     let _ = writeln!(text, "{verdict}  {found} in {}", plural(runs, "simulated run"));
-    let decided = explored.valid + explored.invalid();
-    for (name, hits) in &explored.groups {
-        let (from, to) = wilson(small(hits.hits), small(decided));
-        let _ = writeln!(text, "  {}\n    {}", shown(name), shown(&hits.message));
+    let decided = summary.valid + summary.n_invalid();
+    for (name, group) in &summary.groups {
+        let (from, to) = wilson_interval(saturating_u32(group.n_runs), saturating_u32(decided));
+        let _ = writeln!(text, "  {}\n    {}", escape_text(name), escape_text(&group.message));
         let _ = writeln!(
             text,
             "    seen in {} (95 % confidence interval: {} to {} of runs)",
-            plural(hits.hits, "run"),
+            plural(group.n_runs, "run"),
             significant_percent(from),
             significant_percent(to)
         );
         let _ =
-            writeln!(text, "    reproduce: `{} --runs 1 --seed {}`", explored.command, hits.seed);
-        if !hits.more.is_empty() {
-            let seeds: Vec<String> = hits.more.iter().map(ToString::to_string).collect();
+            writeln!(text, "    reproduce: `{} --runs 1 --seed {}`", summary.command, group.seed);
+        if !group.other_seeds.is_empty() {
+            let seeds: Vec<String> = group.other_seeds.iter().map(ToString::to_string).collect();
             let _ = writeln!(text, "    other failing seeds: {}", seeds.join(", "));
         }
-        if let Some(folder) = &hits.folder {
-            let _ = writeln!(text, "    run directory: {}", shown(folder));
+        if let Some(dir) = &group.run_dir {
+            let _ = writeln!(text, "    run directory: {}", escape_text(dir));
         }
     }
     text.push('\n');
-    for line in facts(explored, decided) {
+    for line in statistics_lines(summary, decided) {
         let _ = writeln!(text, "{line}");
     }
     text
 }
 
-fn facts(explored: &Explored, decided: u64) -> Vec<String> {
+fn statistics_lines(summary: &SimCampaignSummary, decided: u64) -> Vec<String> {
     let mut facts = Vec::new();
-    if explored.groups.is_empty() && decided > 0 {
-        let bound = rate_at_most(0, small(decided));
+    if summary.groups.is_empty() && decided > 0 {
+        let bound = rate_upper_bound(0, saturating_u32(decided));
         let runs = plural(decided, "run");
         facts.push(format!(
             "no violation in {runs}; with 95 % confidence, the violation rate per run is below {}",
             significant_percent(bound)
         ));
     }
-    for (why, runs) in &explored.undecided {
-        facts.push(format!("inconclusive: {} ({})", plural(*runs, "run"), shown(why)));
+    for (why, runs) in &summary.undecided {
+        facts.push(format!("inconclusive: {} ({})", plural(*runs, "run"), escape_text(why)));
     }
-    facts.extend(effects(&explored.system, &explored.faults, &explored.rare));
-    let seconds = explored.began.elapsed().as_secs_f64().max(0.001);
-    let speed = explored.runs() as f64 / seconds;
+    facts.extend(coverage_lines(&summary.system, &summary.faults, &summary.rare));
+    let seconds = summary.began.elapsed().as_secs_f64().max(0.001);
+    let speed = summary.n_runs() as f64 / seconds;
     facts.push(format!("took {seconds:.0} s ({speed:.1} runs per second)"));
     facts
 }
 
 /// Returns summary lines on the faults that took effect and the rare states reached or missed.
-pub(crate) fn effects(
+pub(crate) fn coverage_lines(
     system: &str,
     faults: &BTreeMap<String, u64>,
     rare: &BTreeMap<String, u64>,
 ) -> Vec<String> {
     let list = |counts: &BTreeMap<String, u64>| -> String {
-        let all = counts.iter().map(|(name, number)| format!("{name} {}", count(*number)));
+        let all = counts.iter().map(|(name, number)| format!("{name} {}", format_count(*number)));
         all.collect::<Vec<_>>().join(", ")
     };
     let faults = if faults.is_empty() { "none".to_owned() } else { list(faults) };
@@ -212,7 +214,7 @@ pub(crate) fn effects(
     lines
 }
 
-fn small(number: u64) -> u32 {
+fn saturating_u32(number: u64) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
@@ -220,24 +222,24 @@ fn small(number: u64) -> u32 {
 mod tests {
     use super::*;
 
-    fn outcome(verdict: Verdict) -> Outcome {
-        let coverage = Coverage {
+    fn outcome(verdict: Verdict) -> SimRunSummary {
+        let coverage = RunCoverage {
             faults: [("kill".to_owned(), 3)].into(),
             rare: ["two leaders at once".to_owned()].into(),
-            ..Coverage::default()
+            ..RunCoverage::default()
         };
         let group = (verdict == Verdict::Invalid).then(|| "raft: trace T8: n# did".to_owned());
-        Outcome { verdict: Some(verdict), group, message: "n1 did".into(), coverage }
+        SimRunSummary { verdict: Some(verdict), group, message: "n1 did".into(), coverage }
     }
 
     #[test]
     fn the_first_hit_is_the_one_with_the_lowest_number() {
-        let mut explored = Explored::new("raft", "squall sim raft".into());
+        let mut summary = SimCampaignSummary::new("raft", "squall sim raft".into());
         for (number, seed) in [(4, 44), (2, 22), (9, 99)] {
-            explored.take(number, seed, outcome(Verdict::Invalid));
+            summary.add_run(number, seed, outcome(Verdict::Invalid));
         }
-        (10..507).for_each(|number| explored.take(number, number, outcome(Verdict::Valid)));
-        let text = text(&explored);
+        (10..507).for_each(|number| summary.add_run(number, number, outcome(Verdict::Valid)));
+        let text = format_summary(&summary);
         for part in [
             "INVALID  1 distinct failure in 500 simulated runs",
             "seen in 3 runs (95 % confidence interval: 0.20 % to 1.7 % of runs)",
@@ -252,15 +254,15 @@ mod tests {
 
     #[test]
     fn more_than_one_percent_without_a_verdict_makes_all_unknown() {
-        let mut explored = Explored::new("raft", String::new());
-        explored.take(0, 0, outcome(Verdict::Vacuous));
-        assert_eq!(explored.verdict(), Verdict::Vacuous);
-        (1..99).for_each(|number| explored.take(number, number, outcome(Verdict::Valid)));
-        assert_eq!(explored.verdict(), Verdict::Unknown);
-        explored.take(99, 99, outcome(Verdict::Valid));
-        assert_eq!(explored.verdict(), Verdict::Valid);
+        let mut summary = SimCampaignSummary::new("raft", String::new());
+        summary.add_run(0, 0, outcome(Verdict::Vacuous));
+        assert_eq!(summary.verdict(), Verdict::Vacuous);
+        (1..99).for_each(|number| summary.add_run(number, number, outcome(Verdict::Valid)));
+        assert_eq!(summary.verdict(), Verdict::Unknown);
+        summary.add_run(99, 99, outcome(Verdict::Valid));
+        assert_eq!(summary.verdict(), Verdict::Valid);
         let bound = "no violation in 99 runs; with 95 % confidence, the violation rate per run is \
                      below 3.0 %";
-        assert!(text(&explored).contains(bound));
+        assert!(format_summary(&summary).contains(bound));
     }
 }

@@ -3,25 +3,25 @@
 mod quorum;
 mod raft;
 
-use squall_node::members::{Members, NodeIndex};
-use squall_node::message::{Outcome as Answer, RequestBody};
-use squall_node::sim::Simulated;
-use squall_workloads::{Ended, Request};
+use squall_node::members::{MemberTable, NodeIndex};
+use squall_node::message::{ReplyBody, RequestBody};
+use squall_node::sim::SimulatedCore;
+use squall_workloads::{RequestResult, StoreRequest};
 
-pub(super) use self::quorum::Quorum;
-pub(super) use self::raft::Raft;
+pub(super) use self::quorum::SimQuorumStore;
+pub(super) use self::raft::SimRaftStore;
 
 /// A configured store that can be simulated.
-pub(super) trait Store {
+pub(super) trait SimStore {
     /// The state machine of one node.
-    type Core: Simulated + 'static;
+    type Core: SimulatedCore + 'static;
 
     /// Returns all members, sorted by name.
-    fn members(&self) -> &Members;
+    fn members(&self) -> &MemberTable;
 
     /// Returns a factory that creates a node's core from its index and incarnation, configured as
     /// by its command line. `seed` is the run's seed.
-    fn maker(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> Self::Core>;
+    fn core_factory(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> Self::Core>;
 
     /// Returns whether a node considers itself the leader.
     fn is_leader(&self, _core: &Self::Core) -> bool {
@@ -39,8 +39,8 @@ pub(super) trait Store {
     }
 
     /// Converts a workload request to a node message.
-    fn request(&self, request: &Request) -> RequestBody;
+    fn encode_request(&self, request: &StoreRequest) -> RequestBody;
 
     /// Converts a node's response to an outcome, exactly as a real client would.
-    fn ended(&self, request: &Request, answer: Answer) -> Ended;
+    fn decode_response(&self, request: &StoreRequest, answer: ReplyBody) -> RequestResult;
 }

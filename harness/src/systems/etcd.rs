@@ -20,23 +20,23 @@ use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_nemeses::Capability;
-use squall_nemeses::disk::Rules;
-use squall_workloads::{Function, StoreClient};
+use squall_nemeses::disk::DurabilityRules;
+use squall_workloads::{ClientFunction, StoreClient};
 use tokio::time::Instant;
 
 use self::client::EtcdClient;
 pub(super) use self::program::environment;
-use self::program::{find, version_in};
-use self::status::{node_status, standing};
+use self::program::{find_etcd, parse_version};
+use self::status::{node_status, query_status};
 use super::cluster_file::ClusterFile;
 use super::http;
 use super::known::KnownBug;
-use super::program::Program;
+use super::program::TestedProgram;
 use super::{
-    ASK_TIMEOUT, Ask, Asked, Joining, Member, NodeFiles, NodeStatus, Peers, Position, System,
-    SystemInfo, SystemSettings, WallClock,
+    AdminRequestOutcome, ElectionStatus, JoinMode, Member, NodeFiles, NodeStatus, Peers,
+    QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
-use crate::sandbox::place::NodeCommand;
+use crate::sandbox::launch::NodeCommandLine;
 
 /// Port for client requests, which faults between clients and nodes target.
 pub const CLIENT_PORT: u16 = 2379;
@@ -49,7 +49,7 @@ const HEARTBEAT_MS: u64 = 100;
 
 /// Election timeout in heartbeats: 1 s by default, and never less than the ten round trips that
 /// etcd's tuning guide recommends.
-const HEARTBEATS_MISSED: u64 = 10;
+const ELECTION_TIMEOUT_HEARTBEATS: u64 = 10;
 
 /// The entry for etcd in `squall list systems`.
 pub(super) const INFO: SystemInfo = SystemInfo {
@@ -66,13 +66,14 @@ pub(super) const INFO: SystemInfo = SystemInfo {
     ],
     fault_model: "crashes, pauses, any network fault, power loss with a journaling file system, wall-clock \
          skew (the register workload does not use etcd leases), membership changes",
-    available: || find().map(|_| ()).map_err(|error| format!("{error:#}")),
+    available: || find_etcd().map(|_| ()).map_err(|error| format!("{error:#}")),
 };
 
 /// Settings of an etcd cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Settings {
+#[schemars(rename = "Settings")]
+pub struct EtcdSettings {
     /// Number of nodes in the cluster.
     pub nodes: u32,
     /// Whether to use serializable reads, which a member serves from its local state without
@@ -91,13 +92,13 @@ pub(crate) fn known_bugs(system: &str) -> Vec<KnownBug> {
     file.map(|file| file.known).unwrap_or_default()
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings { nodes: 3, serializable: false }
+impl Default for EtcdSettings {
+    fn default() -> EtcdSettings {
+        EtcdSettings { nodes: 3, serializable: false }
     }
 }
 
-impl SystemSettings for Settings {
+impl SystemSettings for EtcdSettings {
     fn name(&self) -> &'static str {
         INFO.name
     }
@@ -110,50 +111,50 @@ impl SystemSettings for Settings {
         CLIENT_PORT
     }
 
-    fn functions(&self) -> &'static [Function] {
-        &[Function::Read, Function::Write, Function::Cas]
+    fn functions(&self) -> &'static [ClientFunction] {
+        &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas]
     }
 
-    fn transactions(&self) -> Result<(), String> {
+    fn check_transaction_support(&self) -> Result<(), String> {
         Ok(())
     }
 
-    fn promises(&self) -> Option<String> {
+    fn isolation_level(&self) -> Option<String> {
         Some("strong-ser".into())
     }
 
-    fn settles_in_ms(&self, latency_ms: u64) -> u64 {
+    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
         1_700 + 25 * latency_ms
     }
 
-    fn open(&self, latency_ms: u64, program: Option<&Program>) -> Result<Box<dyn System>> {
+    fn open(&self, latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
         let etcd = match program {
             None => Etcd::open(self.clone())?,
-            Some(Program { path, version, .. }) => Etcd {
+            Some(TestedProgram { path, version, .. }) => Etcd {
                 settings: self.clone(),
                 program: path.clone(),
                 version: version.clone(),
                 heartbeat_ms: HEARTBEAT_MS,
             },
         };
-        Ok(Box::new(etcd.across(latency_ms)))
+        Ok(Box::new(etcd.with_latency(latency_ms)))
     }
 
-    fn usual_program(&self) -> Result<(PathBuf, String)> {
-        find()
+    fn default_program(&self) -> Result<(PathBuf, String)> {
+        find_etcd()
     }
 
-    fn version_in(&self, said: &str) -> Result<String> {
-        version_in(said)
+    fn parse_version(&self, output: &str) -> Result<String> {
+        parse_version(output)
     }
 
-    fn upgrades(&self, from: &str, to: &str) -> Result<bool, String> {
-        program::upgrades(from, to)
+    fn check_upgrade(&self, from: &str, to: &str) -> Result<bool, String> {
+        program::check_upgrade(from, to)
     }
 
     /// etcd does not fsync the parent of its data directory, so it needs a journalling file system.
-    fn disk_rules(&self) -> Rules {
-        Rules::Ext4Ordered
+    fn disk_rules(&self) -> DurabilityRules {
+        DurabilityRules::Ext4Ordered
     }
 
     fn capabilities(&self) -> Vec<Capability> {
@@ -179,7 +180,7 @@ impl SystemSettings for Settings {
 
 /// An etcd cluster.
 pub struct Etcd {
-    settings: Settings,
+    settings: EtcdSettings,
     program: PathBuf,
     version: String,
     heartbeat_ms: u64,
@@ -190,20 +191,20 @@ impl Etcd {
     ///
     /// # Errors
     /// If etcd is not installed or too old. The one-line message says how to get it.
-    pub fn open(settings: Settings) -> Result<Etcd> {
-        let (program, version) = find()?;
+    pub fn open(settings: EtcdSettings) -> Result<Etcd> {
+        let (program, version) = find_etcd()?;
         Ok(Etcd { settings, program, version, heartbeat_ms: HEARTBEAT_MS })
     }
 
     /// Adapts the heartbeat interval to a one-way latency of up to `latency_ms` between members, so
     /// that at most one heartbeat is sent per round trip.
-    pub(super) fn across(self, latency_ms: u64) -> Etcd {
+    pub(super) fn with_latency(self, latency_ms: u64) -> Etcd {
         Etcd { heartbeat_ms: HEARTBEAT_MS.max(2 * latency_ms), ..self }
     }
 }
 
 impl Etcd {
-    fn client_of(&self, member: &Member) -> EtcdClient {
+    fn client_for(&self, member: &Member) -> EtcdClient {
         EtcdClient {
             node: member.id.clone(),
             address: endpoint(member.address),
@@ -223,7 +224,7 @@ impl System for Etcd {
         vec![self.program.clone()]
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommand {
+    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let url = |address: Ipv4Addr, port: u16| format!("http://{address}:{port}");
         let (peer_url, client_url) =
             (url(member.address, PEER_PORT), url(member.address, CLIENT_PORT));
@@ -250,54 +251,65 @@ impl System for Etcd {
             ("--initial-cluster", cluster.join(",")),
             ("--initial-cluster-state", state.into()),
             ("--heartbeat-interval", self.heartbeat_ms.to_string()),
-            ("--election-timeout", (self.heartbeat_ms * HEARTBEATS_MISSED).to_string()),
+            ("--election-timeout", (self.heartbeat_ms * ELECTION_TIMEOUT_HEARTBEATS).to_string()),
             ("--logger", "zap".into()),
             ("--log-outputs", "stderr".into()),
         ];
         let args = flags.into_iter().map(|(flag, value)| format!("{flag}={value}")).collect();
-        NodeCommand { program: self.program.clone(), args, env: environment() }
+        NodeCommandLine { program: self.program.clone(), args, env: environment() }
     }
 
-    fn status<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<NodeStatus>> {
+    fn status<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<NodeStatus>> {
         Box::pin(async move {
-            let standing = standing(member).await?;
+            let status = query_status(member).await?;
             // The health check needs a quorum. Query it last, so that its failure does not hide the
             // member's local status.
-            let health = http::get(endpoint(member.address), "/health", ASK_TIMEOUT).await;
-            Ok(node_status(&standing, health))
+            let health = http::get(endpoint(member.address), "/health", QUERY_TIMEOUT).await;
+            Ok(node_status(&status, health))
         })
     }
 
-    fn wall_clock<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<WallClock>>> {
+    fn wall_clock<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
         Box::pin(async move {
             // The member serves `/version` locally, with or without a leader.
-            let response = http::get(endpoint(member.address), "/version", ASK_TIMEOUT).await?;
-            Ok(response.date.as_deref().and_then(wall_clock_in))
+            let response = http::get(endpoint(member.address), "/version", QUERY_TIMEOUT).await?;
+            Ok(response.date.as_deref().and_then(parse_date_header))
         })
     }
 
     fn client(&self, member: &Member, _name: &str) -> Box<dyn StoreClient> {
-        Box::new(self.client_of(member))
+        Box::new(self.client_for(member))
     }
 
-    fn joining(&self) -> Joining {
-        Joining::Announced
+    fn joining(&self) -> JoinMode {
+        JoinMode::Announced
     }
 
     fn join_bound(&self) -> Duration {
-        members::CHANGE_BOUND
+        members::CHANGE_TIMEOUT
     }
 
     /// etcd rejects membership changes until its members have been connected for some seconds. The
     /// deadline therefore counts from the end of the fault phase or the previous change, whichever
     /// is later.
-    fn last_change_deadline(&self, storm_end: Instant, moved: Option<Instant>) -> Option<Instant> {
-        let calm = moved.map_or(storm_end, |moved| moved.max(storm_end));
-        Some(calm + members::CHANGE_BOUND)
+    fn last_change_deadline(
+        &self,
+        fault_phase_end: Instant,
+        last_change: Option<Instant>,
+    ) -> Option<Instant> {
+        let quiet_since =
+            last_change.map_or(fault_phase_end, |last_change| last_change.max(fault_phase_end));
+        Some(quiet_since + members::CHANGE_TIMEOUT)
     }
 
-    fn standing<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<super::Standing>>> {
-        Box::pin(async move { members::standing(member).await.map(Some) })
+    fn standing<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<super::MembershipView>>> {
+        Box::pin(async move { members::query_membership(member).await.map(Some) })
     }
 
     fn change_members<'a>(
@@ -305,47 +317,59 @@ impl System for Etcd {
         leader: &'a Member,
         add: &'a [Member],
         remove: &'a [Member],
-    ) -> Ask<'a, Asked> {
-        Box::pin(members::change(leader, add, remove))
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(members::change_membership(leader, add, remove))
     }
 
-    fn promote<'a>(&'a self, leader: &'a Member, member: &'a Member) -> Ask<'a, Asked> {
+    fn promote<'a>(
+        &'a self,
+        leader: &'a Member,
+        member: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
         Box::pin(members::promote(leader, member))
     }
 
-    fn transfer<'a>(&'a self, leader: &'a Member, to: &'a Member) -> Ask<'a, Asked> {
-        Box::pin(members::transfer(leader, to.address))
+    fn transfer<'a>(
+        &'a self,
+        leader: &'a Member,
+        to: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(members::transfer_leadership(leader, to.address))
     }
 
     /// etcd's `raftIndex` is the commit index; members do not report their last log index.
-    fn position<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Position>> {
+    fn position<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
         Box::pin(async move {
-            let figures = standing(member).await?.figures;
+            let figures = query_status(member).await?.metrics;
             let figure = |name: &str| figures.get(name).copied();
-            Ok(Position {
+            Ok(ElectionStatus {
                 campaigns: false,
                 log_end: figure("raft_term").zip(figure("raft_index")),
             })
         })
     }
 
-    fn is_leader<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<bool>>> {
+    fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
-            let standing = standing(member).await?;
-            Ok(Some(standing.leader == Some(standing.member)))
+            let status = query_status(member).await?;
+            Ok(Some(status.leader == Some(status.member)))
         })
     }
 }
 
 /// Parses an HTTP `Date` header, which has whole seconds (RFC 9110, section 5.6.7).
-fn wall_clock_in(date: &str) -> Option<WallClock> {
+fn parse_date_header(date: &str) -> Option<WallClockReading> {
     let date = chrono::DateTime::parse_from_rfc2822(date).ok()?;
-    Some(WallClock { shown_ns: date.timestamp_nanos_opt()?, grain_ns: 1_000_000_000 })
+    Some(WallClockReading { shown_ns: date.timestamp_nanos_opt()?, grain_ns: 1_000_000_000 })
 }
 
 fn endpoint(address: Ipv4Addr) -> SocketAddr {
     SocketAddr::from((address, CLIENT_PORT))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::EtcdSettings as Settings;
 
 #[cfg(test)]
 mod tests;

@@ -62,7 +62,7 @@ impl From<hyper::Error> for HttpError {
 
 /// A complete, final (not 1xx) HTTP response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Response {
+pub(crate) struct HttpResponse {
     /// The status code, from 200 to 599.
     pub(crate) status: u16,
     /// The `Date` header, unparsed.
@@ -74,33 +74,33 @@ pub(crate) struct Response {
 }
 
 #[cfg(test)]
-impl Response {
+impl HttpResponse {
     /// Builds a response without headers, for tests.
-    pub(crate) fn of(status: u16, body: impl AsRef<[u8]>) -> Response {
-        Response { status, date: None, location: None, body: body.as_ref().to_vec() }
+    pub(crate) fn new(status: u16, body: impl AsRef<[u8]>) -> HttpResponse {
+        HttpResponse { status, date: None, location: None, body: body.as_ref().to_vec() }
     }
 }
 
 /// A persistent HTTP/1.1 connection to one server.
-pub(crate) struct Connection {
+pub(crate) struct HttpConnection {
     sender: SendRequest<Full<Bytes>>,
     /// The background task that performs the socket I/O for `sender`.
     driver: JoinHandle<()>,
     /// A duplicate of the socket, used to peek for EOF or unexpected data.
     socket: OwnedFd,
     host: SocketAddr,
-    next: Option<Request<Full<Bytes>>>,
+    prepared: Option<Request<Full<Bytes>>>,
     /// False from the first byte of a request to the last byte of its response, so a cancelled
     /// exchange leaves the connection unusable.
-    in_step: bool,
+    is_reusable: bool,
 }
 
-impl Connection {
+impl HttpConnection {
     /// Connects within `timeout`.
-    pub(crate) async fn open(host: SocketAddr, timeout: Duration) -> io::Result<Connection> {
+    pub(crate) async fn open(host: SocketAddr, timeout: Duration) -> io::Result<HttpConnection> {
         let stream = tokio::time::timeout(timeout, TcpStream::connect(host))
             .await
-            .map_err(|_| late("connection"))??;
+            .map_err(|_| timeout_error("connection"))??;
         stream.set_nodelay(true)?;
         let socket = stream.as_fd().try_clone_to_owned()?;
         // The handshake sends no bytes.
@@ -111,7 +111,7 @@ impl Connection {
             .map_err(io::Error::other)?;
         // Ignore errors here; `exchange` reports them too.
         let driver = tasks::spawn(async move { drop(connection.await) });
-        Ok(Connection { sender, driver, socket, host, next: None, in_step: true })
+        Ok(HttpConnection { sender, driver, socket, host, prepared: None, is_reusable: true })
     }
 
     /// Returns whether another request can be sent: the last response was read in full, and the
@@ -120,23 +120,24 @@ impl Connection {
     pub(crate) fn is_usable(&self) -> bool {
         // Peek at the socket too, because tokio's view is only as recent as its last poll.
         let peeked = recv(&self.socket, &mut [0u8; 1][..], RecvFlags::PEEK | RecvFlags::DONTWAIT);
-        self.in_step && !self.sender.is_closed() && matches!(peeked, Err(Errno::WOULDBLOCK))
+        self.is_reusable && !self.sender.is_closed() && matches!(peeked, Err(Errno::WOULDBLOCK))
     }
 
-    /// Prepares a GET; [`Connection::exchange`] sends it.
+    /// Prepares a GET; [`HttpConnection::exchange`] sends it.
     pub(crate) fn encode_get(&mut self, path: &str) {
-        self.next = Some(self.request(Method::GET, path, Bytes::new()));
+        self.prepared = Some(self.build_request(Method::GET, path, Bytes::new()));
     }
 
-    /// Prepares a POST of a JSON text; [`Connection::exchange`] sends it.
+    /// Prepares a POST of a JSON text; [`HttpConnection::exchange`] sends it.
     pub(crate) fn encode_post(&mut self, path: &str, json: &str) {
-        let mut request = self.request(Method::POST, path, Bytes::copy_from_slice(json.as_bytes()));
+        let mut request =
+            self.build_request(Method::POST, path, Bytes::copy_from_slice(json.as_bytes()));
         let kind = HeaderValue::from_static("application/json");
         request.headers_mut().insert(header::CONTENT_TYPE, kind);
-        self.next = Some(request);
+        self.prepared = Some(request);
     }
 
-    /// Prepares an arbitrary request; [`Connection::exchange`] sends it.
+    /// Prepares an arbitrary request; [`HttpConnection::exchange`] sends it.
     ///
     /// # Errors
     /// If `path` is not a valid URI.
@@ -153,11 +154,11 @@ impl Connection {
             .body(Full::new(body))
             .map_err(|error| format!("invalid request path `{path}`: {error}"))?;
         request.headers_mut().extend(headers);
-        self.next = Some(request);
+        self.prepared = Some(request);
         Ok(())
     }
 
-    fn request(&self, method: Method, path: &str, body: Bytes) -> Request<Full<Bytes>> {
+    fn build_request(&self, method: Method, path: &str, body: Bytes) -> Request<Full<Bytes>> {
         let request = Request::builder().method(method).uri(path);
         let request = request.header(header::HOST, self.host.to_string());
         request.body(Full::new(body)).expect("paths and addresses of ours are valid")
@@ -167,17 +168,18 @@ impl Connection {
     ///
     /// # Errors
     /// After an error the request may still have arrived, and the connection is unusable.
-    pub(crate) async fn exchange(&mut self) -> Result<Response, HttpError> {
+    pub(crate) async fn exchange(&mut self) -> Result<HttpResponse, HttpError> {
         let request =
-            self.next.take().ok_or_else(|| io::Error::other("there is no request to send"))?;
-        self.in_step = false;
+            self.prepared.take().ok_or_else(|| io::Error::other("there is no request to send"))?;
+        self.is_reusable = false;
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(body_error)?;
         let closes = head.headers.get(header::CONNECTION);
-        self.in_step = !closes.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
+        self.is_reusable =
+            !closes.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
         let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
-        Ok(Response {
+        Ok(HttpResponse {
             status: head.status.as_u16(),
             date: text(header::DATE).map(str::to_owned),
             location: text(header::LOCATION).map(str::to_owned),
@@ -186,7 +188,7 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for HttpConnection {
     fn drop(&mut self) {
         // Close the connection even if an abandoned request is still in flight.
         self.driver.abort();
@@ -206,8 +208,8 @@ pub(crate) async fn get(
     host: SocketAddr,
     path: &str,
     timeout: Duration,
-) -> Result<Response, HttpError> {
-    ask(host, timeout, |connection| connection.encode_get(path)).await
+) -> Result<HttpResponse, HttpError> {
+    request_once(host, timeout, |connection| connection.encode_get(path)).await
 }
 
 /// Sends a JSON POST on a new connection and waits up to `timeout` for the response.
@@ -216,24 +218,24 @@ pub(crate) async fn post(
     path: &str,
     json: &str,
     timeout: Duration,
-) -> Result<Response, HttpError> {
-    ask(host, timeout, |connection| connection.encode_post(path, json)).await
+) -> Result<HttpResponse, HttpError> {
+    request_once(host, timeout, |connection| connection.encode_post(path, json)).await
 }
 
-async fn ask(
+async fn request_once(
     host: SocketAddr,
     timeout: Duration,
-    encode: impl FnOnce(&mut Connection),
-) -> Result<Response, HttpError> {
+    encode: impl FnOnce(&mut HttpConnection),
+) -> Result<HttpResponse, HttpError> {
     let exchange = async {
-        let mut connection = Connection::open(host, timeout).await?;
+        let mut connection = HttpConnection::open(host, timeout).await?;
         encode(&mut connection);
         connection.exchange().await
     };
-    tokio::time::timeout(timeout, exchange).await.map_err(|_| late("response"))?
+    tokio::time::timeout(timeout, exchange).await.map_err(|_| timeout_error("response"))?
 }
 
-fn late(what: &str) -> io::Error {
+fn timeout_error(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, format!("timed out waiting for the {what}"))
 }
 
@@ -255,7 +257,7 @@ mod tests {
         b"HTTP/1.1 200 OK\r\ncontent-LENGTH:  17 \r\nX-Empty:\r\n\r\n{\"health\":\"true\"}";
     const TIMEOUT: Duration = Duration::from_secs(5);
 
-    fn wait<T>(future: impl Future<Output = T>) -> T {
+    fn block_on<T>(future: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -270,42 +272,43 @@ mod tests {
             .await
             .expect("loopback has ports");
         let address = listener.local_addr().expect("a bound socket has an address");
-        let heard = tokio::spawn(async move {
+        let received = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.expect("a connection");
-            let mut heard = vec![0; 4096];
+            let mut received = vec![0; 4096];
             let mut length = 0;
             for _ in 0..times {
-                length += stream.read(&mut heard[length..]).await.expect("a request");
+                length += stream.read(&mut received[length..]).await.expect("a request");
                 // The client may close the connection before reading everything.
                 let _ = stream.write_all(&reply).await;
             }
-            heard.truncate(length);
-            heard
+            received.truncate(length);
+            received
         });
-        (address, heard)
+        (address, received)
     }
 
-    async fn answer(reply: impl Into<Vec<u8>>) -> Result<Response, HttpError> {
+    async fn fetch_reply(reply: impl Into<Vec<u8>>) -> Result<HttpResponse, HttpError> {
         let (address, _heard) = serve(reply.into(), 1).await;
         get(address, "/", TIMEOUT).await
     }
 
     #[test]
     fn reads_a_response_by_its_length_and_by_its_chunks() {
-        wait(async {
-            let health = answer(HEALTH).await.expect("a response");
-            assert_eq!(health, Response::of(200, "{\"health\":\"true\"}"));
-            let refusal = answer(REFUSAL).await.expect("a response");
-            assert_eq!(refusal, Response::of(503, "{\"error\":\"request timed out\"}\r\n"));
+        block_on(async {
+            let health = fetch_reply(HEALTH).await.expect("a response");
+            assert_eq!(health, HttpResponse::new(200, "{\"health\":\"true\"}"));
+            let refusal = fetch_reply(REFUSAL).await.expect("a response");
+            assert_eq!(refusal, HttpResponse::new(503, "{\"error\":\"request timed out\"}\r\n"));
         });
     }
 
     #[test]
-    fn misses_the_rest_of_a_cut_response() {
-        wait(async {
+    fn a_truncated_response_is_an_io_error() {
+        block_on(async {
             for bytes in [HEALTH, REFUSAL] {
                 for end in (1..bytes.len()).step_by(7) {
-                    let error = answer(&bytes[..end]).await.expect_err("a cut response is none");
+                    let error =
+                        fetch_reply(&bytes[..end]).await.expect_err("a cut response is none");
                     assert!(matches!(&error, HttpError::Io(_)), "cut at {end}: {error}");
                 }
             }
@@ -313,8 +316,8 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_passes_a_bound_or_is_no_response() {
-        wait(async {
+    fn rejects_oversized_and_malformed_responses() {
+        block_on(async {
             let ok = "HTTP/1.1 200 OK\r\n";
             let long = format!("{ok}{}\r\n", "A: b\r\n".repeat(HEAD_BYTES_MAX / 2));
             let size = BODY_BYTES_MAX + 1;
@@ -328,7 +331,7 @@ mod tests {
                 ("SSH-2.0-x\r\n\r\n".to_owned(), "malformed HTTP response"),
                 (format!("{ok}Content-Length: +3\r\n\r\nabc"), "malformed HTTP response"),
             ] {
-                let error = answer(reply).await.expect_err("this is no response");
+                let error = fetch_reply(reply).await.expect_err("this is no response");
                 assert!(error.to_string().contains(reason), "`{error}` does not say `{reason}`");
             }
         });
@@ -336,39 +339,39 @@ mod tests {
 
     #[test]
     fn sends_each_request_once_over_one_connection() {
-        wait(async {
-            let (address, heard) = serve(HEALTH.to_vec(), 2).await;
+        block_on(async {
+            let (address, received) = serve(HEALTH.to_vec(), 2).await;
             let mut connection =
-                Connection::open(address, TIMEOUT).await.expect("somebody listens");
+                HttpConnection::open(address, TIMEOUT).await.expect("somebody listens");
             connection.encode_get("/health");
             connection.exchange().await.expect("a response");
             assert!(connection.is_usable());
             connection.encode_post("/v3/kv/put", "{}");
             connection.exchange().await.expect("a response");
-            let heard = heard.await.expect("the server ends");
-            let heard = String::from_utf8_lossy(&heard).to_lowercase();
-            assert!(heard.starts_with(&format!("get /health http/1.1\r\nhost: {address}\r\n")));
-            assert_eq!(heard.matches("http/1.1").count(), 2, "{heard}");
-            assert!(heard.contains("content-length: 2\r\n") && heard.ends_with("\r\n\r\n{}"));
+            let received = received.await.expect("the server ends");
+            let received = String::from_utf8_lossy(&received).to_lowercase();
+            assert!(received.starts_with(&format!("get /health http/1.1\r\nhost: {address}\r\n")));
+            assert_eq!(received.matches("http/1.1").count(), 2, "{received}");
+            assert!(received.contains("content-length: 2\r\n") && received.ends_with("\r\n\r\n{}"));
             assert!(!connection.is_usable(), "the server has closed it");
         });
     }
 
     #[test]
-    fn does_not_use_a_connection_again_that_was_left_half_way_or_said_too_much() {
-        wait(async {
+    fn does_not_reuse_a_connection_after_a_partial_response_or_extra_data() {
+        block_on(async {
             for reply in [
                 "HTTP/1.1 200 OK\r\n",
                 "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\nHTTP/1.1 200 OK\r\n",
                 "HTTP/1.1 200 OK\r\nConnection: Close\r\nContent-Length: 0\r\n\r\n",
             ] {
-                let (address, heard) = serve(reply.into(), 1).await;
+                let (address, received) = serve(reply.into(), 1).await;
                 let mut connection =
-                    Connection::open(address, TIMEOUT).await.expect("somebody listens");
+                    HttpConnection::open(address, TIMEOUT).await.expect("somebody listens");
                 assert!(connection.is_usable());
                 connection.encode_get("/");
                 let _ = connection.exchange().await;
-                heard.await.expect("the server ends");
+                received.await.expect("the server ends");
                 assert!(!connection.is_usable(), "{reply}");
             }
         });

@@ -12,7 +12,7 @@ use crate::parse::fault::fault_info;
 const CRASH: &str = "crash";
 
 /// Faults that terminate a node's processes without warning.
-const CRASHES: [&str; 5] = ["kill", "restart-storm", "power", "torn", "memory"];
+const CRASH_FAULTS: [&str; 5] = ["kill", "restart-storm", "power", "torn", "memory"];
 
 /// A phrase in violation messages that was reworded, as (old, new). Released cluster files have the
 /// old spelling in `shows`, so either spelling matches both.
@@ -45,7 +45,7 @@ pub struct KnownBug {
 
 /// The facts about a run that determine which known bugs can explain its violation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Ran {
+pub(crate) struct RunFacts {
     /// The system's description in the history, including its version.
     pub(crate) system: String,
     /// Number of nodes in the cluster.
@@ -60,7 +60,7 @@ pub(crate) struct Ran {
 
 /// A known bug of the tested release that could explain a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Explanation {
+pub struct KnownBugMatch {
     /// The URL or issue reference of the bug report.
     pub reference: String,
     /// A one-sentence description of the bug.
@@ -70,7 +70,7 @@ pub struct Explanation {
 }
 
 /// The numeric components of a version such as `3.4.23`.
-type Release = Vec<u32>;
+type VersionNumbers = Vec<u32>;
 
 impl KnownBug {
     /// Checks the entry's release ranges, node counts and fault names.
@@ -83,14 +83,14 @@ impl KnownBug {
             return Err(wrong("`releases` is empty".into()));
         }
         for range in &self.releases {
-            if read_range(range).is_none() {
+            if parse_release_range(range).is_none() {
                 return Err(wrong(format!(
                     "`{range}` is not a valid range of releases; expected a range such as \
                      `12..12.4`"
                 )));
             }
         }
-        if let Some(nodes) = self.nodes.as_ref().filter(|nodes| read_nodes(nodes).is_none()) {
+        if let Some(nodes) = self.nodes.as_ref().filter(|nodes| parse_node_range(nodes).is_none()) {
             return Err(wrong(format!(
                 "`nodes` is `{nodes}`; expected a number such as `1`, or a range such as `2..` \
                  for two or more"
@@ -101,23 +101,25 @@ impl KnownBug {
     }
 
     /// Returns the release that fixes the bug in this series; `None` if `release` is unaffected.
-    fn fixed_in(&self, release: &Release) -> Option<String> {
-        let ranges = self.releases.iter().filter_map(|range| Some((read_range(range)?, range)));
+    fn fixed_in(&self, release: &VersionNumbers) -> Option<String> {
+        let ranges =
+            self.releases.iter().filter_map(|range| Some((parse_release_range(range)?, range)));
         let mut has = ranges.filter(|((from, fixed), _)| from <= release && release < fixed);
         has.next().and_then(|(_, range)| Some(range.split_once("..")?.1.to_owned()))
     }
 
     /// Returns how many of the bug's conditions the run meets; `None` if it fails any of them.
-    fn fit(&self, ran: &Ran) -> Option<usize> {
-        let struck = |kind: &String| {
-            let is_crash = || ran.has_crashed || CRASHES.iter().any(|it| ran.faults.contains(*it));
-            ran.faults.contains(kind) || (kind == CRASH && is_crash())
+    fn match_score(&self, run: &RunFacts) -> Option<usize> {
+        let occurred = |kind: &String| {
+            let is_crash =
+                || run.has_crashed || CRASH_FAULTS.iter().any(|it| run.faults.contains(*it));
+            run.faults.contains(kind) || (kind == CRASH && is_crash())
         };
-        let (fewest, most) = self.nodes.as_deref().map_or(Some((0, None)), read_nodes)?;
-        let is_size = fewest <= ran.nodes && most.is_none_or(|most| ran.nodes <= most);
-        let shows = self.shows.iter().any(|phrase| has_phrase(&ran.verdict, phrase));
+        let (fewest, most) = self.nodes.as_deref().map_or(Some((0, None)), parse_node_range)?;
+        let is_size = fewest <= run.nodes && most.is_none_or(|most| run.nodes <= most);
+        let shows = self.shows.iter().any(|phrase| has_phrase(&run.verdict, phrase));
         let met = [
-            (self.after.is_empty(), self.after.iter().any(struck)),
+            (self.after.is_empty(), self.after.iter().any(occurred)),
             (self.shows.is_empty(), shows),
             (most.is_none(), true),
         ];
@@ -127,14 +129,14 @@ impl KnownBug {
 }
 
 /// Returns the known bugs that could explain the run's violation, most likely first.
-pub(crate) fn explanations(known: &[KnownBug], ran: &Ran) -> Vec<Explanation> {
-    let Some(release) = release_in(&ran.system) else { return Vec::new() };
-    let mut found: Vec<(usize, Explanation)> = known
+pub(crate) fn matching_bugs(known: &[KnownBug], run: &RunFacts) -> Vec<KnownBugMatch> {
+    let Some(release) = parse_system_version(&run.system) else { return Vec::new() };
+    let mut found: Vec<(usize, KnownBugMatch)> = known
         .iter()
         .filter_map(|bug| {
             let (reference, about) = (bug.source.clone(), bug.about.clone());
             let fixed_in = bug.fixed_in(&release)?;
-            Some((bug.fit(ran)?, Explanation { reference, about, fixed_in }))
+            Some((bug.match_score(run)?, KnownBugMatch { reference, about, fixed_in }))
         })
         .collect();
     // The sort is stable, so ties keep the file's order.
@@ -148,16 +150,16 @@ fn has_phrase(message: &str, phrase: &str) -> bool {
     message.replace(old, new).contains(phrase) || message.replace(new, old).contains(phrase)
 }
 
-fn read_range(text: &str) -> Option<(Release, Release)> {
+fn parse_release_range(text: &str) -> Option<(VersionNumbers, VersionNumbers)> {
     let (from, fixed) = text.split_once("..")?;
-    let whole = |text: &str| -> Option<Release> {
+    let parse_release = |text: &str| -> Option<VersionNumbers> {
         text.split('.').map(|number| number.parse().ok()).collect()
     };
-    let (from, fixed) = (whole(from)?, whole(fixed)?);
+    let (from, fixed) = (parse_release(from)?, parse_release(fixed)?);
     (from < fixed).then_some((from, fixed))
 }
 
-fn read_nodes(text: &str) -> Option<(usize, Option<usize>)> {
+fn parse_node_range(text: &str) -> Option<(usize, Option<usize>)> {
     match text.split_once("..") {
         Some((from, "")) => Some((from.parse().ok()?, None)),
         Some((from, to)) => Some((from.parse().ok()?, Some(to.parse().ok()?))),
@@ -167,13 +169,13 @@ fn read_nodes(text: &str) -> Option<(usize, Option<usize>)> {
 
 /// Extracts the version from a system description, such as `12.3` from `postgres (postgres
 /// (PostgreSQL) 12.3), 1 nodes` or `3.4.23` from `etcd 3.4.23, …`.
-fn release_in(system: &str) -> Option<Release> {
+fn parse_system_version(system: &str) -> Option<VersionNumbers> {
     // Skip the cluster file's name, which may contain numbers too.
-    let said = system.split_once(" (").map_or(system, |(_, said)| said);
-    let words = said.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '.'));
-    let numbers = |word: &str| -> Option<Release> {
+    let version_text = system.split_once(" (").map_or(system, |(_, version_text)| version_text);
+    let words = version_text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '.'));
+    let numbers = |word: &str| -> Option<VersionNumbers> {
         let word = word.strip_prefix('v').unwrap_or(word);
-        let end = word.find(|letter: char| !(letter.is_ascii_digit() || letter == '.'));
+        let end = word.find(|c: char| !(c.is_ascii_digit() || c == '.'));
         let plain = word[..end.unwrap_or(word.len())].trim_matches('.');
         plain.contains('.').then(|| plain.split('.').map_while(|it| it.parse().ok()).collect())
     };
@@ -183,22 +185,26 @@ fn release_in(system: &str) -> Option<Release> {
 #[cfg(test)]
 mod shows_tests;
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::KnownBugMatch as Explanation;
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::systems::cluster_file::ClusterFile;
 
-    fn known() -> Vec<KnownBug> {
+    fn etcd_bugs() -> Vec<KnownBug> {
         ClusterFile::from_toml(include_str!("templates/etcd.toml")).expect("it is right").known
     }
 
     /// Returns the numbers of the etcd issues that could explain a violation in this release.
-    fn named(version: &str, nodes: usize, has_crashed: bool) -> Vec<String> {
+    fn matching_issues(version: &str, nodes: usize, has_crashed: bool) -> Vec<String> {
         let system = format!("etcd {version}, linearizable reads, {nodes} nodes");
         let verdict = "key `k1` is not linearizable".to_owned();
-        let ran = Ran { system, nodes, has_crashed, verdict, ..Ran::default() };
-        let number = |found: &Explanation| found.reference.rsplit('#').next().map(str::to_owned);
-        explanations(&known(), &ran).iter().filter_map(number).collect()
+        let run = RunFacts { system, nodes, has_crashed, verdict, ..RunFacts::default() };
+        let number = |found: &KnownBugMatch| found.reference.rsplit('#').next().map(str::to_owned);
+        matching_bugs(&etcd_bugs(), &run).iter().filter_map(number).collect()
     }
 
     #[test]
@@ -216,20 +222,20 @@ mod tests {
             ("3.6.9", &[]),
             ("3.7.1", &[]),
         ] {
-            assert_eq!(named(version, 3, true), expected, "{version}");
+            assert_eq!(matching_issues(version, 3, true), expected, "{version}");
         }
     }
 
     #[test]
     fn what_cannot_happen_in_the_cluster_is_not_named_and_the_likeliest_comes_first() {
-        assert_eq!(named("3.5.2", 1, false), [""; 0], "one member has no other leader");
-        assert_eq!(named("3.5.2", 1, true), ["14370", "13766"]);
-        assert_eq!(named("3.5.4", 1, true), ["14370"]);
-        assert_eq!(named("3.5.2", 3, false), ["20418", "21375"]);
+        assert_eq!(matching_issues("3.5.2", 1, false), [""; 0], "one member has no other leader");
+        assert_eq!(matching_issues("3.5.2", 1, true), ["14370", "13766"]);
+        assert_eq!(matching_issues("3.5.4", 1, true), ["14370"]);
+        assert_eq!(matching_issues("3.5.2", 3, false), ["20418", "21375"]);
     }
 
     #[test]
-    fn a_bug_shows_in_its_own_way_and_after_its_faults() {
+    fn a_bug_matches_only_its_symptoms_and_faults() {
         let text = r#"{"about": "x", "source": "y", "releases": ["12..12.4", "11..11.9"],
             "shows": ["write skew"], "after": ["partition"]}"#;
         let bug: KnownBug = crate::codec::from_json(text).expect("it is right");
@@ -237,8 +243,8 @@ mod tests {
         let fixed = |system: &str, verdict: &str, fault: &str| {
             let faults = [fault.to_owned()].into();
             let (system, verdict) = (system.to_owned(), verdict.to_owned());
-            let ran = Ran { system, nodes: 1, faults, verdict, ..Ran::default() };
-            explanations(std::slice::from_ref(&bug), &ran).pop().map(|found| found.fixed_in)
+            let run = RunFacts { system, nodes: 1, faults, verdict, ..RunFacts::default() };
+            matching_bugs(std::slice::from_ref(&bug), &run).pop().map(|found| found.fixed_in)
         };
         let (system, verdict) = ("pg-9.1 (postgres (PostgreSQL) 12.3), 1 nodes", "write skew (G2)");
         assert_eq!(fixed(system, verdict, "partition").as_deref(), Some("12.4"));
@@ -252,7 +258,7 @@ mod tests {
     #[test]
     fn a_wrong_entry_is_named() {
         let wrong = |change: fn(&mut KnownBug)| {
-            let mut bug = known().remove(0);
+            let mut bug = etcd_bugs().remove(0);
             change(&mut bug);
             bug.validate().expect_err("it is wrong")
         };

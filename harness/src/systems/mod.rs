@@ -13,7 +13,7 @@ pub(crate) mod program;
 pub mod quorum;
 pub mod quorum_extras;
 pub mod raft;
-pub(crate) mod rhythm;
+pub(crate) mod recovery_times;
 mod settings;
 mod transaction;
 pub(crate) mod wire;
@@ -26,20 +26,20 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::Result;
-use squall_node::bugs::{Bug, Planted, Store};
-use squall_workloads::{Function, StoreClient, TransactionKind};
+use squall_node::bugs::{Bug, BugStore, PlantedBug};
+use squall_workloads::{ClientFunction, StoreClient, TransactionWorkloadKind};
 use tokio::time::Instant;
 
 pub use self::settings::SystemPlan;
 pub(crate) use self::settings::SystemSettings;
-use crate::sandbox::place::NodeCommand;
+use crate::sandbox::launch::NodeCommandLine;
 
 /// Default timeout for a node to join, which includes starting, catching up and committing the
 /// change.
-const JOIN_BOUND: Duration = Duration::from_secs(5);
+const DEFAULT_JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A boxed future, which lets [`System`] be used as a trait object.
-pub type Ask<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type SystemFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The name and address of a cluster node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct Peers<'a> {
     /// Spare nodes that faults may add later.
     pub spares: &'a [Member],
     /// Set if the node was announced to a running cluster and joins it.
-    pub entry: Option<&'a Entry>,
+    pub entry: Option<&'a JoinRecord>,
 }
 
 impl<'a> From<&'a [Member]> for Peers<'a> {
@@ -69,7 +69,7 @@ impl<'a> From<&'a [Member]> for Peers<'a> {
 
 /// Describes how a node joined a running cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct JoinRecord {
     /// How often the node has joined, counting from 1. Each join starts with an empty data
     /// directory.
     pub life: u32,
@@ -79,7 +79,7 @@ pub struct Entry {
 
 /// How a system adds nodes to a running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Joining {
+pub enum JoinMode {
     /// A node starts first, with any data it has, and is then added.
     Started,
     /// A node is added as a learner, started without data, and then promoted. A removed node exits
@@ -114,7 +114,7 @@ pub struct NodeStatus {
 
 /// A wall clock reading reported by a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WallClock {
+pub struct WallClockReading {
     /// The reported time, in nanoseconds since the Unix epoch.
     pub shown_ns: i64,
     /// The resolution to which the node truncates the time.
@@ -123,7 +123,7 @@ pub struct WallClock {
 
 /// A node's view of leadership and cluster membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct MembershipView {
     /// Whether the node considers itself the leader.
     pub leads: bool,
     /// The node's current term, epoch or ballot.
@@ -138,7 +138,7 @@ pub struct Standing {
 
 /// A node's candidacy and log position, used to choose fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Position {
+pub struct ElectionStatus {
     /// Whether the node is a candidate; `false` if it does not report that.
     pub campaigns: bool,
     /// Term and index of the node's last log entry, if reported.
@@ -147,7 +147,7 @@ pub struct Position {
 
 /// The outcome of a membership or leadership request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Asked {
+pub enum AdminRequestOutcome {
     /// The request was carried out.
     Done,
     /// The request was refused for now; a retry may succeed.
@@ -163,9 +163,9 @@ pub enum Asked {
 #[non_exhaustive]
 pub struct ClientWork {
     /// The functions that clients will invoke.
-    pub functions: Vec<Function>,
+    pub functions: Vec<ClientFunction>,
     /// The kind of transactions that clients will run, if any.
-    pub transactions: Option<TransactionKind>,
+    pub transactions: Option<TransactionWorkloadKind>,
     /// Number of clients.
     pub clients: u32,
     /// Log file for the error output of client programs.
@@ -183,10 +183,10 @@ pub trait System: Send + Sync {
     }
 
     /// Returns the command that runs an initial or joining node. A restart uses the same command.
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommand;
+    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine;
 
     /// Queries a node's status.
-    fn status<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<NodeStatus>>;
+    fn status<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<NodeStatus>>;
 
     /// Creates a client that talks only to `member`.
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient>;
@@ -201,40 +201,46 @@ pub trait System: Send + Sync {
         &'a self,
         _member: &'a Member,
         _key: &'a str,
-    ) -> Ask<'a, Result<Option<Vec<String>>>> {
+    ) -> SystemFuture<'a, Result<Option<Vec<String>>>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Returns whether a member considers itself the leader, or `None` if that is unknown.
-    fn is_leader<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Option<bool>>> {
+    fn is_leader<'a>(&'a self, _member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Returns a member's candidacy and log position, as far as it reports them.
-    fn position<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Position>> {
-        Box::pin(async { Ok(Position::default()) })
+    fn position<'a>(&'a self, _member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
+        Box::pin(async { Ok(ElectionStatus::default()) })
     }
 
     /// Reads a member's wall clock, if the system exposes it.
-    fn wall_clock<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Option<WallClock>>> {
+    fn wall_clock<'a>(
+        &'a self,
+        _member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Returns a member's view of the cluster, if the system has leaders and membership changes.
-    fn standing<'a>(&'a self, _member: &'a Member) -> Ask<'a, Result<Option<Standing>>> {
+    fn standing<'a>(
+        &'a self,
+        _member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<MembershipView>>> {
         Box::pin(async { Ok(None) })
     }
 
     /// Returns how the system adds nodes to a running cluster.
-    fn joining(&self) -> Joining {
-        Joining::Started
+    fn joining(&self) -> JoinMode {
+        JoinMode::Started
     }
 
     /// Returns how long a joining node may take to become a member, and again to serve, before the
     /// fault counts as skipped. With [`JoinMode::Announced`] it applies to every addition and
     /// removal.
     fn join_bound(&self) -> Duration {
-        JOIN_BOUND
+        DEFAULT_JOIN_TIMEOUT
     }
 
     /// Returns an extended deadline for the last membership change of the fault phase, if the
@@ -254,19 +260,31 @@ pub trait System: Send + Sync {
         _leader: &'a Member,
         _add: &'a [Member],
         _remove: &'a [Member],
-    ) -> Ask<'a, Asked> {
-        Box::pin(async { Asked::Refused("this system does not support membership changes".into()) })
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(async {
+            AdminRequestOutcome::Refused("this system does not support membership changes".into())
+        })
     }
 
     /// Asks the leader to promote a learner to a voter.
-    fn promote<'a>(&'a self, _leader: &'a Member, _member: &'a Member) -> Ask<'a, Asked> {
-        Box::pin(async { Asked::Refused("this system does not support learners".into()) })
+    fn promote<'a>(
+        &'a self,
+        _leader: &'a Member,
+        _member: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(async {
+            AdminRequestOutcome::Refused("this system does not support learners".into())
+        })
     }
 
     /// Asks the leader to transfer leadership to `to`.
-    fn transfer<'a>(&'a self, _leader: &'a Member, _to: &'a Member) -> Ask<'a, Asked> {
+    fn transfer<'a>(
+        &'a self,
+        _leader: &'a Member,
+        _to: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
         Box::pin(async {
-            Asked::Refused("this system does not support leadership transfer".into())
+            AdminRequestOutcome::Refused("this system does not support leadership transfer".into())
         })
     }
 
@@ -286,8 +304,8 @@ pub trait System: Send + Sync {
     }
 
     /// Checks which TLS certificate `member` presents.
-    fn shown_certificate(&self, member: &Member) -> cluster_file::Shown {
-        cluster_file::Shown::Nothing(format!(
+    fn shown_certificate(&self, member: &Member) -> cluster_file::CertificateStatus {
+        cluster_file::CertificateStatus::Nothing(format!(
             "{} does not use TLS certificates issued by this run",
             member.id
         ))
@@ -295,7 +313,11 @@ pub trait System: Send + Sync {
 
     /// Performs one-time set-up after all members are ready and before the workload. Runs in the
     /// clients' network namespace.
-    fn begin<'a>(&'a self, _members: &'a [Member], _work: &'a ClientWork) -> Ask<'a, Result<()>> {
+    fn begin<'a>(
+        &'a self,
+        _members: &'a [Member],
+        _work: &'a ClientWork,
+    ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
@@ -304,7 +326,7 @@ pub trait System: Send + Sync {
         &'a self,
         _members: &'a [Member],
         _work: &'a ClientWork,
-    ) -> Ask<'a, Result<()>> {
+    ) -> SystemFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
@@ -338,7 +360,7 @@ pub struct SystemInfo {
 pub const SYSTEMS: &[SystemInfo] = &[quorum::INFO, raft::INFO, etcd::INFO];
 
 /// Checks that a planted bug belongs to `store` and is compiled into this build.
-fn validate_bug(bug: Option<Bug>, store: Store) -> Result<(), String> {
+fn validate_bug(bug: Option<Bug>, store: BugStore) -> Result<(), String> {
     let Some(bug) = bug else { return Ok(()) };
     if bug.store() != store {
         return Err(format!(
@@ -346,25 +368,34 @@ fn validate_bug(bug: Option<Bug>, store: Store) -> Result<(), String> {
             bug.id()
         ));
     }
-    Planted::new(Some(bug)).map(|_| ())
+    PlantedBug::new(Some(bug)).map(|_| ())
 }
 
 /// Timeout for one status or administrative request to a node.
-pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Searches for a program in `PATH` and then in the standard system directories.
 pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let usual = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin", "/sbin"].map(PathBuf::from);
+    let standard_dirs =
+        ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin", "/sbin"].map(PathBuf::from);
     std::env::split_paths(&path)
-        .filter(|folder| folder.is_absolute())
-        .chain(usual)
-        .map(|folder| folder.join(name))
-        .find(|file| is_program(file))
+        .filter(|dir| dir.is_absolute())
+        .chain(standard_dirs)
+        .map(|dir| dir.join(name))
+        .find(|file| is_executable(file))
 }
 
-fn is_program(file: &Path) -> bool {
+fn is_executable(file: &Path) -> bool {
     use std::os::unix::fs::PermissionsExt;
     std::fs::metadata(file)
-        .is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0)
+        .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AdminRequestOutcome as Asked, ElectionStatus as Position, JoinMode as Joining,
+    JoinRecord as Entry, MembershipView as Standing, SystemFuture as Ask,
+    WallClockReading as WallClock,
+};

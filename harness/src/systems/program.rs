@@ -13,30 +13,30 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use squall_checker::history::mark::Header;
+use squall_checker::history::mark::HistoryHeader;
 
-use super::{SystemPlan, etcd, is_program};
+use super::{SystemPlan, etcd, is_executable};
 use crate::codec;
+use crate::download::{self, CachedRelease};
 use crate::exit::usage;
-use crate::image::{self, Unpacked};
-use crate::release::{self, Release};
-use crate::results::{RunFolder, stored};
+use crate::image::{self, CachedImage};
+use crate::results::{RunDirectory, versioned_json};
 
 /// The history header field that holds the [`TestedProgram`] which the user specified.
-pub(crate) const PROGRAM: &str = "program";
+pub(crate) const PROGRAM_FIELD: &str = "program";
 
 /// Name of the format version field in `program.json`.
 pub(crate) const PROGRAM_FORMAT: &str = "squall_program";
 
 /// Timeout of `PROGRAM --version`.
-const VERSION_BOUND: Duration = Duration::from_secs(5);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of bytes read from a program's output.
-const SAID_BYTES_MAX: u64 = 4096;
+const OUTPUT_BYTES_MAX: u64 = 4096;
 
 /// The identity of the program under test.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Program {
+pub(crate) struct TestedProgram {
     /// Absolute path of the executable.
     pub(crate) path: PathBuf,
     pub(crate) version: String,
@@ -50,12 +50,12 @@ pub(crate) struct Program {
     pub(crate) release: Option<String>,
     /// The program that actually served the clients, if this one only launched it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) starts: Option<Started>,
+    pub(crate) starts: Option<LaunchedProgram>,
 }
 
 /// A program that was launched by the program under test, such as by a wrapper script.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Started {
+pub(crate) struct LaunchedProgram {
     pub(crate) path: PathBuf,
     /// The script being run, if the launched program is an interpreter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ pub(crate) struct Started {
 
 /// The process that listens on a node's port, as reported by the kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Serving {
+pub(crate) struct ListeningProcess {
     pub(crate) path: PathBuf,
     pub(crate) sha256: String,
     /// The process's `argv`, including the program name.
@@ -73,48 +73,48 @@ pub(crate) struct Serving {
 }
 
 /// Name of the format version field in `serving.json`.
-pub(crate) const SERVING: &str = "squall_serving";
+pub(crate) const SERVING_FORMAT: &str = "squall_serving";
 
-impl Program {
+impl TestedProgram {
     /// Identifies the program at `path`, which the user specified for `system`.
     ///
     /// # Errors
     /// A one-sentence usage error if the program is missing, cannot start, or belongs to another
     /// system.
-    pub(crate) fn named(path: &Path, system: &SystemPlan) -> Result<Program> {
-        Candidate::at(path)?.for_system(system)
+    pub(crate) fn from_user_path(path: &Path, system: &SystemPlan) -> Result<TestedProgram> {
+        ProgramCandidate::from_path(path)?.for_system(system)
     }
 
     /// Identifies this program again, downloading its release if that is no longer cached.
     ///
     /// # Errors
     /// As [`TestedProgram::from_user_path`].
-    pub(crate) fn again(&self, system: &SystemPlan) -> Result<Program> {
+    pub(crate) fn reload(&self, system: &SystemPlan) -> Result<TestedProgram> {
         let release = self.release.as_ref().filter(|_| !self.path.exists());
-        Program::named(release.map_or(&*self.path, Path::new), system)
+        TestedProgram::from_user_path(release.map_or(&*self.path, Path::new), system)
     }
 
     /// Identifies the program that `system` runs when the user specifies none.
     ///
     /// # Errors
     /// If the program is missing or unreadable.
-    pub(crate) fn usual(system: &SystemPlan) -> Result<Program> {
-        let (path, version) = system.settings().usual_program()?;
-        let sha256 = match Unpacked::at(&path) {
+    pub(crate) fn default_for(system: &SystemPlan) -> Result<TestedProgram> {
+        let (path, version) = system.settings().default_program()?;
+        let sha256 = match CachedImage::from_dir(&path) {
             Some(unpacked) => unpacked.image.id,
             None => sha256(&path)?,
         };
-        Ok(Program { path, version, sha256, named: false, release: None, starts: None })
+        Ok(TestedProgram { path, version, sha256, named: false, release: None, starts: None })
     }
 
     /// Reads the program that a run tested from its run directory.
-    pub(crate) fn in_folder(folder: &RunFolder) -> Option<Program> {
-        stored::read(&folder.program(), PROGRAM_FORMAT).ok()?
+    pub(crate) fn from_run_directory(dir: &RunDirectory) -> Option<TestedProgram> {
+        versioned_json::read(&dir.program(), PROGRAM_FORMAT).ok()?
     }
 
     /// Reads the program recorded in a history's header, if any.
-    pub(crate) fn in_header(header: &Header) -> Option<Program> {
-        codec::from_value(header.extra.get(PROGRAM)?).ok()
+    pub(crate) fn from_header(header: &HistoryHeader) -> Option<TestedProgram> {
+        codec::from_value(header.extra.get(PROGRAM_FIELD)?).ok()
     }
 
     /// Formats the path, version and a hash prefix, which is enough to tell two builds apart.
@@ -127,8 +127,8 @@ impl Program {
     }
 
     /// Records `listener` as the launched program, unless it is this program itself.
-    pub(crate) fn that_starts(self, serving: Serving) -> Program {
-        let Serving { path, sha256, args } = serving;
+    pub(crate) fn with_listener(self, listener: ListeningProcess) -> TestedProgram {
+        let ListeningProcess { path, sha256, args } = listener;
         // A script appears among its interpreter's arguments, and `argv[0]` can be anything. A
         // default program was found by file name, so only file names are compared.
         let is_same = match self.named {
@@ -141,11 +141,11 @@ impl Program {
         }
         let script = args.into_iter().nth(1).filter(|arg| arg.contains('/') && !arg.contains('='));
         let script = script.filter(|arg| !arg.starts_with('-') && !arg.contains("://"));
-        Program { starts: Some(Started { path, script, sha256 }), ..self }
+        TestedProgram { starts: Some(LaunchedProgram { path, script, sha256 }), ..self }
     }
 }
 
-impl Started {
+impl LaunchedProgram {
     /// Formats the path, the script and a hash prefix.
     pub(crate) fn describe(&self) -> String {
         let hash = self.sha256.get(..12).unwrap_or(&self.sha256);
@@ -156,34 +156,40 @@ impl Started {
 
 /// An executable, image or release that has not yet been matched to a system.
 #[derive(Debug, Clone)]
-pub(crate) struct Candidate {
+pub(crate) struct ProgramCandidate {
     /// The published release to search for the program once the system is known.
-    release: Option<Release>,
+    release: Option<CachedRelease>,
     path: PathBuf,
     /// The output of `--version`, or the reason why that failed.
-    said: Result<String, String>,
+    version_output: Result<String, String>,
     sha256: String,
 }
 
-impl Candidate {
+impl ProgramCandidate {
     /// Opens the release or image that `path` names, or runs the executable to get its version.
     ///
     /// # Errors
     /// A one-sentence usage error.
-    pub(crate) fn at(path: &Path) -> Result<Candidate> {
-        if release::looks_like_one(path) {
-            let release =
-                release::open(path.to_str().context("the release name is not valid UTF-8")?)?;
-            let (path, said) = (PathBuf::from(release.name()), Ok(String::new()));
-            return Ok(Candidate { release: Some(release), path, said, sha256: String::new() });
+    pub(crate) fn from_path(path: &Path) -> Result<ProgramCandidate> {
+        if download::is_release_spec(path) {
+            let release = download::open_release(
+                path.to_str().context("the release name is not valid UTF-8")?,
+            )?;
+            let (path, output) = (PathBuf::from(release.name()), Ok(String::new()));
+            return Ok(ProgramCandidate {
+                release: Some(release),
+                path,
+                version_output: output,
+                sha256: String::new(),
+            });
         }
-        if image::looks_like_one(path) {
-            let word = path.to_str().context("the release name is not valid UTF-8")?;
-            let Unpacked { image, folder } = image::open(word, Path::new(""))?;
-            return Ok(Candidate {
+        if image::is_image_reference(path) {
+            let image_name = path.to_str().context("the release name is not valid UTF-8")?;
+            let CachedImage { image, dir } = image::open_image(image_name, Path::new(""))?;
+            return Ok(ProgramCandidate {
                 release: None,
-                path: folder,
-                said: Ok(image.name),
+                path: dir,
+                version_output: Ok(image.name),
                 sha256: image.id,
             });
         }
@@ -195,23 +201,25 @@ impl Candidate {
             }
             Err(error) => return fails(format!("cannot read the file: {error}")),
             Ok(data) if data.is_dir() => return fails("this is a directory, not a program".into()),
-            Ok(_) if !is_program(path) => {
+            Ok(_) if !is_executable(path) => {
                 return fails(format!("the file is not executable; try `chmod +x {shown}`"));
             }
             Ok(_) => {}
         }
-        let path = without_detours(
+        let path = resolve_parent_dirs(
             std::path::absolute(path).context("cannot determine the current directory")?,
         );
         if path.to_str().is_none() {
             return fails("the path is not valid UTF-8".into());
         }
-        let said = match start(&path, &etcd::environment()) {
-            Ok(child) => version_of(child).map_err(|error| format!("{error:#}")),
+        let output = match spawn_version_command(&path, &etcd::environment()) {
+            Ok(child) => wait_for_output(child).map_err(|error| format!("{error:#}")),
             Err(error) => return fails(format!("{error:#}")),
         };
         match sha256(&path) {
-            Ok(sha256) => Ok(Candidate { release: None, path, said, sha256 }),
+            Ok(sha256) => {
+                Ok(ProgramCandidate { release: None, path, version_output: output, sha256 })
+            }
             Err(error) => fails(format!("{error:#}")),
         }
     }
@@ -220,27 +228,29 @@ impl Candidate {
     ///
     /// # Errors
     /// A usage error if it belongs to another system or is too old.
-    pub(crate) fn for_system(&self, system: &SystemPlan) -> Result<Program> {
+    pub(crate) fn for_system(&self, system: &SystemPlan) -> Result<TestedProgram> {
         if let Some(release) = &self.release {
-            let program = release.program(&system.settings().program_names())?;
-            let program = Candidate::at(&program)?.for_system(system)?;
-            return Ok(Program { release: Some(release.name()), ..program });
+            let program = release.find_program(&system.settings().program_names())?;
+            let program = ProgramCandidate::from_path(&program)?.for_system(system)?;
+            return Ok(TestedProgram { release: Some(release.name()), ..program });
         }
-        let Candidate { path, said, sha256, .. } = self;
+        let ProgramCandidate { path, version_output: output, sha256, .. } = self;
         if let SystemPlan::ClusterFile(settings) = system {
-            settings.starts(path).map_err(|why| usage(format!("--program: {why}"), ""))?;
+            settings
+                .check_runs_program(path)
+                .map_err(|why| usage(format!("--program: {why}"), ""))?;
         }
-        if !system.settings().is_described() && Unpacked::at(path).is_some() {
+        if !system.settings().is_cluster_file() && CachedImage::from_dir(path).is_some() {
             let name = system.name();
             return Err(usage(
                 format!("--program: the system `{name}` cannot run from a container image"),
                 "write a cluster file with `image = \"…\"`",
             ));
         }
-        let version = match said {
-            Ok(said) => system.settings().version_in(said),
+        let version = match output {
+            Ok(output) => system.settings().parse_version(output),
             // Not every database supports `--version`.
-            Err(_) if system.settings().is_described() => Ok(String::new()),
+            Err(_) if system.settings().is_cluster_file() => Ok(String::new()),
             Err(why) => Err(anyhow!("{why}")),
         };
         let version = version.map_err(|error| {
@@ -254,17 +264,17 @@ impl Candidate {
             )
         })?;
         let (path, sha256) = (path.clone(), sha256.clone());
-        Ok(Program { path, version, sha256, named: true, release: None, starts: None })
+        Ok(TestedProgram { path, version, sha256, named: true, release: None, starts: None })
     }
 }
 
 /// Turns `/v1/../v2/store` into `/v2/store`. The file name is not resolved, because it may be a
 /// symlink whose name the program inspects.
-fn without_detours(path: PathBuf) -> PathBuf {
-    let has_detour = path.components().any(|part| part == std::path::Component::ParentDir);
-    let folder = path.parent().filter(|_| has_detour).and_then(|it| it.canonicalize().ok());
-    match (folder, path.file_name()) {
-        (Some(folder), Some(name)) => folder.join(name),
+fn resolve_parent_dirs(path: PathBuf) -> PathBuf {
+    let has_parent_dir = path.components().any(|part| part == std::path::Component::ParentDir);
+    let dir = path.parent().filter(|_| has_parent_dir).and_then(|it| it.canonicalize().ok());
+    match (dir, path.file_name()) {
+        (Some(dir), Some(name)) => dir.join(name),
         _ => path,
     }
 }
@@ -273,35 +283,37 @@ fn without_detours(path: PathBuf) -> PathBuf {
 ///
 /// # Errors
 /// If the program does not start, fails or times out.
-pub(super) fn ask_version(
+pub(super) fn query_version(
     program: &Path,
     environment: &BTreeMap<String, String>,
 ) -> Result<String> {
-    version_of(start(program, environment)?)
+    wait_for_output(spawn_version_command(program, environment)?)
 }
 
-fn start(program: &Path, environment: &BTreeMap<String, String>) -> Result<Child> {
-    let mut asked = Command::new(program);
-    asked
+fn spawn_version_command(program: &Path, environment: &BTreeMap<String, String>) -> Result<Child> {
+    let mut command = Command::new(program);
+    command
         .arg("--version")
         .env_clear()
         .envs(environment)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    asked.spawn().map_err(|error| anyhow!("cannot start the program: {}", why_not(program, &error)))
+    command.spawn().map_err(|error| {
+        anyhow!("cannot start the program: {}", explain_spawn_error(program, &error))
+    })
 }
 
 /// Explains a failed `exec` from the file's first bytes, as `ENOENT` and `ENOEXEC` say little.
-fn why_not(program: &Path, error: &std::io::Error) -> String {
-    let begins = File::open(program).map(|file| beginning(Some(file)).unwrap_or_default());
-    let begins = begins.unwrap_or_default();
-    let first = begins.lines().next().unwrap_or_default();
+fn explain_spawn_error(program: &Path, error: &std::io::Error) -> String {
+    let head = File::open(program).map(|file| read_prefix(Some(file)).unwrap_or_default());
+    let head = head.unwrap_or_default();
+    let first = head.lines().next().unwrap_or_default();
     let interpreter = first.strip_prefix("#!").and_then(|line| line.split_whitespace().next());
-    let is_elf = begins.starts_with("\x7fELF");
+    let is_elf = head.starts_with("\x7fELF");
     match (error.kind(), interpreter) {
         (std::io::ErrorKind::NotFound, Some(interpreter)) => {
-            let interpreter = squall_checker::escape::visible(interpreter, 200);
+            let interpreter = squall_checker::escape::printable(interpreter, 200);
             format!("the script's interpreter `{interpreter}` does not exist")
         }
         (std::io::ErrorKind::NotFound, None) if is_elf => {
@@ -317,63 +329,65 @@ fn why_not(program: &Path, error: &std::io::Error) -> String {
     }
 }
 
-fn version_of(mut child: Child) -> Result<String> {
+fn wait_for_output(mut child: Child) -> Result<String> {
     let pause = Duration::from_millis(10);
-    for _ in 0..VERSION_BOUND.as_millis() / pause.as_millis() {
+    for _ in 0..VERSION_TIMEOUT.as_millis() / pause.as_millis() {
         if let Some(status) = child.try_wait().context("cannot wait for `--version` to finish")? {
-            let said = beginning(child.stdout.take())?;
-            return check_end(status, said, &beginning(child.stderr.take())?);
+            let output = read_prefix(child.stdout.take())?;
+            return check_exit_status(status, output, &read_prefix(child.stderr.take())?);
         }
         std::thread::sleep(pause);
     }
     // `kill` may fail if the process has just exited.
     let _ = child.kill();
     child.wait().context("cannot wait for `--version` to finish")?;
-    bail!("`--version` did not finish within {} s", VERSION_BOUND.as_secs())
+    bail!("`--version` did not finish within {} s", VERSION_TIMEOUT.as_secs())
 }
 
-fn check_end(status: ExitStatus, said: String, complaint: &str) -> Result<String> {
+fn check_exit_status(status: ExitStatus, output: String, stderr: &str) -> Result<String> {
     if status.success() {
-        return Ok(said);
+        return Ok(output);
     }
-    let complaint = complaint.lines().next().unwrap_or_default().trim();
-    let colon = if complaint.is_empty() { "" } else { ": " };
+    let stderr = stderr.lines().next().unwrap_or_default().trim();
+    let colon = if stderr.is_empty() { "" } else { ": " };
     bail!(
         "`--version` failed with {status}{colon}{}",
-        squall_checker::escape::visible(complaint, 200)
+        squall_checker::escape::printable(stderr, 200)
     )
 }
 
-fn beginning(pipe: Option<impl Read>) -> Result<String> {
-    let mut said = Vec::new();
+fn read_prefix(pipe: Option<impl Read>) -> Result<String> {
+    let mut output = Vec::new();
     let pipe = pipe.context("cannot open the program's output")?;
-    pipe.take(SAID_BYTES_MAX).read_to_end(&mut said).context("cannot read the program's output")?;
-    Ok(String::from_utf8_lossy(&said).into_owned())
+    pipe.take(OUTPUT_BYTES_MAX)
+        .read_to_end(&mut output)
+        .context("cannot read the program's output")?;
+    Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
 /// Extracts `0.1.0` from `squall 0.1.0`, the `--version` output of Squall's built-in stores.
-pub(super) fn squall_version_in(said: &str) -> Result<String> {
-    let first = said.lines().next().unwrap_or_default();
+pub(super) fn parse_squall_version(output: &str) -> Result<String> {
+    let first = output.lines().next().unwrap_or_default();
     let version = first.strip_prefix("squall ").map(str::trim).filter(|it| !it.is_empty());
     let Some(version) = version else {
-        let said: String = first.chars().take(80).collect();
-        bail!("the program is not a `squall` binary; `--version` printed {said:?}");
+        let output: String = first.chars().take(80).collect();
+        bail!("the program is not a `squall` binary; `--version` printed {output:?}");
     };
     Ok(version.chars().filter(|c| c.is_ascii_graphic()).take(40).collect())
 }
 
 /// Returns the path and build ID of the running executable, which contains the built-in stores.
-pub(super) fn this_program() -> Result<(PathBuf, String)> {
+pub(super) fn current_executable() -> Result<(PathBuf, String)> {
     let path = std::env::current_exe().context("cannot locate the running executable")?;
     Ok((path, crate::build::ID.to_owned()))
 }
 
 /// Returns the SHA-256 of `text` in hexadecimal.
-pub(crate) fn sha256_of(text: &str) -> String {
-    digits(&Sha256::digest(text))
+pub(crate) fn sha256_text(text: &str) -> String {
+    to_hex(&Sha256::digest(text))
 }
 
-fn digits(hash: &[u8]) -> String {
+fn to_hex(hash: &[u8]) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -396,7 +410,7 @@ pub(crate) fn sha256(path: &Path) -> Result<String> {
         }
         hash.update(&part[..read]);
     }
-    Ok(digits(&hash.finalize()))
+    Ok(to_hex(&hash.finalize()))
 }
 
 #[cfg(test)]
@@ -406,33 +420,40 @@ mod tests {
     use super::*;
 
     fn raft() -> SystemPlan {
-        SystemPlan::Raft(super::super::raft::Settings::default())
+        SystemPlan::Raft(super::super::raft::RaftSettings::default())
     }
 
     /// Returns the error message for a program file with this content and mode.
-    fn refusal(text: &str, mode: u32) -> String {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("store");
+    fn rejection_message(text: &str, mode: u32) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("store");
         std::fs::write(&path, text).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
-        let error = Program::named(&path, &raft()).expect_err("it is not a program of raft");
-        assert_eq!(crate::exit::of_error(&error), crate::exit::USAGE);
+        let error =
+            TestedProgram::from_user_path(&path, &raft()).expect_err("it is not a program of raft");
+        assert_eq!(crate::exit::code_for_error(&error), crate::exit::USAGE);
         format!("{error:#}")
     }
 
     #[test]
     fn a_program_that_cannot_be_tested_is_refused_in_one_sentence() {
-        let missing = Program::named(Path::new("/nowhere/squall"), &raft()).unwrap_err();
+        let missing =
+            TestedProgram::from_user_path(Path::new("/nowhere/squall"), &raft()).unwrap_err();
         assert_eq!(missing.to_string(), "--program /nowhere/squall: the file does not exist");
-        let folder = Program::named(Path::new("/"), &raft()).unwrap_err().to_string();
-        assert!(folder.contains("this is a directory"), "{folder}");
-        assert!(refusal("#!/bin/sh\n", 0o644).contains("the file is not executable"));
-        assert!(refusal("\x7fELF, but broken", 0o755).contains("cannot start the program"));
-        assert!(refusal("#! /no/such/shell\n", 0o755).contains("`/no/such/shell` does not exist"));
-        assert!(refusal("hello\n", 0o755).contains("neither an executable nor a script"));
-        let fails = refusal("#!/bin/sh\necho no such library >&2\nexit 127\n", 0o755);
+        let error = TestedProgram::from_user_path(Path::new("/"), &raft()).unwrap_err().to_string();
+        assert!(error.contains("this is a directory"), "{error}");
+        assert!(rejection_message("#!/bin/sh\n", 0o644).contains("the file is not executable"));
+        assert!(
+            rejection_message("\x7fELF, but broken", 0o755).contains("cannot start the program")
+        );
+        assert!(
+            rejection_message("#! /no/such/shell\n", 0o755)
+                .contains("`/no/such/shell` does not exist")
+        );
+        assert!(rejection_message("hello\n", 0o755).contains("neither an executable nor a script"));
+        let fails = rejection_message("#!/bin/sh\necho no such library >&2\nexit 127\n", 0o755);
         assert!(fails.contains("127: no such library"), "{fails}");
-        let other = refusal("#!/bin/sh\necho etcd Version: 3.5.1\n", 0o755);
+        let other = rejection_message("#!/bin/sh\necho etcd Version: 3.5.1\n", 0o755);
         assert!(
             other.contains("cannot test this program as raft") && other.contains("3.5.1"),
             "{other}"
@@ -441,7 +462,7 @@ mod tests {
 
     #[test]
     fn a_program_that_starts_another_one_names_it() {
-        let program = |named| Program {
+        let program = |named| TestedProgram {
             path: "/new/store".into(),
             version: "3.0".into(),
             sha256: "aa".into(),
@@ -451,8 +472,8 @@ mod tests {
         };
         let served = |named, path: &str, args: &[&str]| {
             let args = args.iter().map(|arg| (*arg).to_owned()).collect();
-            let serving = Serving { path: path.into(), sha256: "bb".into(), args };
-            program(named).that_starts(serving).starts.map(|it| it.describe())
+            let serving = ListeningProcess { path: path.into(), sha256: "bb".into(), args };
+            program(named).with_listener(serving).starts.map(|it| it.describe())
         };
         let old = served(true, "/old/store", &["/old/store", "--port=/1"]);
         assert_eq!(old.as_deref(), Some("/old/store, SHA-256 bb…"));
@@ -462,18 +483,19 @@ mod tests {
         // The program is itself the script, or was found by file name.
         assert_eq!(served(true, "/bin/python3", &["python3", "/new/store"]), None);
         assert_eq!(served(false, "/lib/store-3/store", &["store"]), None);
-        let same = Serving { path: "/link".into(), sha256: "aa".into(), args: Vec::new() };
-        assert_eq!(program(true).that_starts(same).starts, None);
+        let same = ListeningProcess { path: "/link".into(), sha256: "aa".into(), args: Vec::new() };
+        assert_eq!(program(true).with_listener(same).starts, None);
     }
 
     #[test]
     fn a_program_is_known_by_version_and_hash() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("squall");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("squall");
         std::fs::write(&path, "#!/bin/sh\necho squall 0.9.9\n").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let detour = folder.path().join("..").join(folder.path().file_name().unwrap());
-        let program = Program::named(&detour.join("squall"), &raft()).expect("it is one");
+        let detour = dir.path().join("..").join(dir.path().file_name().unwrap());
+        let program =
+            TestedProgram::from_user_path(&detour.join("squall"), &raft()).expect("it is one");
         assert_eq!(program.path, path.canonicalize().unwrap());
         assert_eq!((program.version.as_str(), program.named), ("0.9.9", true));
         std::fs::write(&path, "abc").unwrap();

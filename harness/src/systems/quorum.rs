@@ -10,21 +10,23 @@ use anyhow::{Context, Result, bail};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::sorting;
-use squall_nemeses::{Capability, Mechanism};
+use squall_nemeses::{Capability, FaultMechanism};
 use squall_node::bugs::Bug;
 use squall_workloads::{
-    Argument, BoxFuture, Ended, ErrorNote, Function, Outcome, Request as Asked, Seen, Stamp,
-    StoreClient,
+    BoxFuture, ClientFunction, ClientOutcome, IdempotencyKey, ObservedValue, OperationArgument,
+    OperationError, RequestResult, StoreClient, StoreRequest,
 };
 
-use super::program::Program;
-use super::quorum_extras::Extras;
-use super::wire::{Connection, Note, Reply, Request, WireError, ask};
-use super::{
-    ASK_TIMEOUT, Ask, Member, NodeFiles, NodeStatus, Peers, System, SystemInfo, SystemSettings,
-    WallClock,
+use super::program::TestedProgram;
+use super::quorum_extras::QuorumExtras;
+use super::wire::{
+    WireConnection, WireError, WireErrorDetails, WireReply, WireRequest, request_once,
 };
-use crate::sandbox::place::NodeCommand;
+use super::{
+    Member, NodeFiles, NodeStatus, Peers, QUERY_TIMEOUT, System, SystemFuture, SystemInfo,
+    SystemSettings, WallClockReading,
+};
+use crate::sandbox::launch::NodeCommandLine;
 
 /// The port that every node listens on, each at its own address.
 pub const PORT: u16 = 7000;
@@ -90,7 +92,8 @@ pub(super) const INFO: SystemInfo = SystemInfo {
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Versions {
+#[schemars(rename = "Versions")]
+pub enum VersionSchemeOption {
     /// One more than the newest version found on a majority of replicas.
     #[default]
     Quorum,
@@ -104,14 +107,14 @@ pub enum Versions {
     Vector,
 }
 
-impl Versions {
-    fn flag(self) -> &'static str {
+impl VersionSchemeOption {
+    fn as_arg(self) -> &'static str {
         match self {
-            Versions::Quorum => "quorum",
-            Versions::WallClock => "wall-clock",
-            Versions::CoordinatorLocal => "coordinator-local",
-            Versions::Hlc => "hlc",
-            Versions::Vector => "vector",
+            VersionSchemeOption::Quorum => "quorum",
+            VersionSchemeOption::WallClock => "wall-clock",
+            VersionSchemeOption::CoordinatorLocal => "coordinator-local",
+            VersionSchemeOption::Hlc => "hlc",
+            VersionSchemeOption::Vector => "vector",
         }
     }
 }
@@ -119,9 +122,10 @@ impl Versions {
 /// Settings of a quorum cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Settings {
+#[schemars(rename = "Settings")]
+pub struct QuorumSettings {
     /// Number of nodes in the cluster.
-    #[serde(default = "usual_nodes")]
+    #[serde(default = "default_nodes")]
     pub nodes: u32,
     /// Number of replicas of each key. Defaults to 3, or to the number of nodes if that is smaller.
     #[serde(default)]
@@ -134,11 +138,11 @@ pub struct Settings {
     #[serde(default)]
     pub w: u32,
     /// Whether a read makes the value that it returns durable on W replicas before it responds.
-    #[serde(default = "writes_back")]
+    #[serde(default = "default_write_back")]
     pub write_back: bool,
     /// How versions are assigned to writes.
     #[serde(default)]
-    pub versions: Versions,
+    pub versions: VersionSchemeOption,
     /// Fixed offsets of nodes' wall clocks, in milliseconds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clock_offset_ms: BTreeMap<String, i64>,
@@ -147,8 +151,8 @@ pub struct Settings {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub domains: BTreeMap<String, String>,
     /// Additional options of the store, such as anti-entropy and hinted handoff.
-    #[serde(default, skip_serializing_if = "Extras::is_default")]
-    pub extras: Extras,
+    #[serde(default, skip_serializing_if = "QuorumExtras::is_default")]
+    pub extras: QuorumExtras,
     /// The planted bug to enable, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
@@ -156,25 +160,25 @@ pub struct Settings {
 }
 
 /// Returns the default cluster size. It exceeds the default N, so not every node has every key.
-pub fn usual_nodes() -> u32 {
+pub fn default_nodes() -> u32 {
     5
 }
 
 /// Returns the default replication factor N for a cluster of this size.
-pub fn usual_n(nodes: u32) -> u32 {
+pub fn default_replicas(nodes: u32) -> u32 {
     nodes.min(3)
 }
 
 /// Returns the default read and write quorum: a majority of `n` replicas.
-pub fn usual_quorum(n: u32) -> u32 {
+pub fn default_quorum(n: u32) -> u32 {
     n / 2 + 1
 }
 
-fn writes_back() -> bool {
+fn default_write_back() -> bool {
     true
 }
 
-impl SystemSettings for Settings {
+impl SystemSettings for QuorumSettings {
     fn name(&self) -> &'static str {
         INFO.name
     }
@@ -187,21 +191,21 @@ impl SystemSettings for Settings {
         PORT
     }
 
-    fn functions(&self) -> &'static [Function] {
-        &[Function::Read, Function::Write]
+    fn functions(&self) -> &'static [ClientFunction] {
+        &[ClientFunction::Read, ClientFunction::Write]
     }
 
-    fn has_deletes(&self) -> bool {
+    fn supports_deletes(&self) -> bool {
         true
     }
 
-    fn settles_in_ms(&self, latency_ms: u64) -> u64 {
+    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
         1_150 + 5 * latency_ms
     }
 
-    fn open(&self, _latency_ms: u64, program: Option<&Program>) -> Result<Box<dyn System>> {
+    fn open(&self, _latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
         let program = program.map(|program| program.path.clone());
-        Ok(Box::new(Quorum { program, ..Quorum::new(self.clone()) }))
+        Ok(Box::new(QuorumSystem { program, ..QuorumSystem::new(self.clone()) }))
     }
 
     /// A write first reads the version vectors of a majority, which must overlap the write quorum.
@@ -210,25 +214,27 @@ impl SystemSettings for Settings {
     }
 
     fn reads_are_sets(&self) -> bool {
-        self.versions == Versions::Vector
+        self.versions == VersionSchemeOption::Vector
     }
 
     fn capabilities(&self) -> Vec<Capability> {
         vec![Capability::Kill, Capability::Pause, Capability::Restart, Capability::Replicas]
     }
 
-    fn disclaims(&self, fault: Mechanism) -> Option<&'static str> {
+    fn unsupported_mechanism_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
         let by_clock = match self.versions {
-            Versions::WallClock => true,
-            Versions::Hlc => !self.extras.version_read,
-            Versions::Quorum | Versions::CoordinatorLocal | Versions::Vector => false,
+            VersionSchemeOption::WallClock => true,
+            VersionSchemeOption::Hlc => !self.extras.version_read,
+            VersionSchemeOption::Quorum
+            | VersionSchemeOption::CoordinatorLocal
+            | VersionSchemeOption::Vector => false,
         };
-        (by_clock && fault == Mechanism::Clocks)
+        (by_clock && fault == FaultMechanism::Clocks)
             .then_some("it orders writes by wall-clock timestamps")
     }
 
     fn validate(&self) -> Result<(), String> {
-        let Settings { nodes, n, r, w, .. } = *self;
+        let QuorumSettings { nodes, n, r, w, .. } = *self;
         let rules = [
             (
                 nodes == 0 || nodes > 100,
@@ -244,20 +250,20 @@ impl SystemSettings for Settings {
             (r == 0 || r > n, format!("--r {r}: the read quorum must be between 1 and N={n}")),
             (w == 0 || w > n, format!("--w {w}: the write quorum must be between 1 and N={n}")),
             (
-                self.extras.version_read && self.versions != Versions::Hlc,
+                self.extras.version_read && self.versions != VersionSchemeOption::Hlc,
                 "--version-read works only with --versions hlc".into(),
             ),
         ];
         if let Some((_, message)) = rules.into_iter().find(|(broken, _)| *broken) {
             return Err(message);
         }
-        let stranger = |name: &&String| !(1..=nodes).any(|k| ***name == format!("n{k}"));
-        if let Some(name) = self.clock_offset_ms.keys().find(stranger) {
+        let is_unknown_node = |name: &&String| !(1..=nodes).any(|k| ***name == format!("n{k}"));
+        if let Some(name) = self.clock_offset_ms.keys().find(is_unknown_node) {
             return Err(format!(
                 "--clock-offset: unknown node `{name}`; the nodes are n1 to n{nodes}"
             ));
         }
-        if let Some(name) = self.domains.keys().find(stranger) {
+        if let Some(name) = self.domains.keys().find(is_unknown_node) {
             return Err(format!("`domains`: unknown node `{name}`; the nodes are n1 to n{nodes}"));
         }
         if !self.domains.is_empty() && self.domains.len() != nodes as usize {
@@ -266,30 +272,30 @@ impl SystemSettings for Settings {
                 "`domains` lists only {given} of the {nodes} nodes; list all nodes or none"
             ));
         }
-        let plain = |domain: &&String| {
+        let is_valid = |domain: &&String| {
             !domain.is_empty()
                 && domain.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
         };
-        if let Some(odd) = self.domains.values().find(|domain| !plain(domain)) {
+        if let Some(invalid) = self.domains.values().find(|domain| !is_valid(domain)) {
             return Err(format!(
-                "`domains`: `{odd}` is not a valid domain name; use only letters, digits, `-`, \
+                "`domains`: `{invalid}` is not a valid domain name; use only letters, digits, `-`, \
                  `_` and `.`"
             ));
         }
-        super::validate_bug(self.bug, squall_node::bugs::Store::Quorum)
+        super::validate_bug(self.bug, squall_node::bugs::BugStore::Quorum)
     }
 }
 
 /// A cluster of Squall's built-in quorum store, as a system under test.
-pub struct Quorum {
-    settings: Settings,
+pub struct QuorumSystem {
+    settings: QuorumSettings,
     /// The `squall` binary that the nodes run; `None` for the running executable.
     program: Option<PathBuf>,
 }
 
-impl Quorum {
-    pub(super) fn new(settings: Settings) -> Quorum {
-        Quorum { settings, program: None }
+impl QuorumSystem {
+    pub(super) fn new(settings: QuorumSettings) -> QuorumSystem {
+        QuorumSystem { settings, program: None }
     }
 }
 
@@ -297,22 +303,31 @@ fn endpoint(address: Ipv4Addr) -> SocketAddr {
     SocketAddr::from((address, PORT))
 }
 
-impl System for Quorum {
+impl System for QuorumSystem {
     fn describe(&self) -> String {
-        let Settings {
-            n, r, w, write_back, versions, clock_offset_ms, domains, extras, bug, ..
+        let QuorumSettings {
+            n,
+            r,
+            w,
+            write_back,
+            versions,
+            clock_offset_ms,
+            domains,
+            extras,
+            bug,
+            ..
         } = &self.settings;
         let mut text = format!("quorum N={n} R={r} W={w}");
         if !write_back {
             text.push_str(" no write-back");
         }
-        if *versions != Versions::Quorum {
-            text.push_str(&format!(" {} versions", versions.flag()));
+        if *versions != VersionSchemeOption::Quorum {
+            text.push_str(&format!(" {} versions", versions.as_arg()));
         }
         if !domains.is_empty() {
             text.push_str(" replicas in distinct domains");
         }
-        for (flag, value) in extras.given() {
+        for (flag, value) in extras.to_flags() {
             let value = value.map(|value| format!(" {value}")).unwrap_or_default();
             text.push_str(&format!(" {}{value}", flag.trim_start_matches('-')));
         }
@@ -329,7 +344,7 @@ impl System for Quorum {
         self.program.iter().cloned().collect()
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommand {
+    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let settings = &self.settings;
         let mut args: Vec<String> =
             ["node", "quorum", "--id", &member.id].map(String::from).to_vec();
@@ -347,11 +362,11 @@ impl System for Quorum {
         for (flag, value) in [("--n", settings.n), ("--r", settings.r), ("--w", settings.w)] {
             args.extend([flag.into(), value.to_string()]);
         }
-        args.extend(["--versions".into(), settings.versions.flag().into()]);
+        args.extend(["--versions".into(), settings.versions.as_arg().into()]);
         if !settings.write_back {
             args.push("--no-write-back".into());
         }
-        for (flag, value) in settings.extras.given() {
+        for (flag, value) in settings.extras.to_flags() {
             args.push(flag.into());
             args.extend(value);
         }
@@ -364,22 +379,29 @@ impl System for Quorum {
         if let Some(bug) = settings.bug {
             args.extend(["--bug".into(), bug.id().into()]);
         }
-        NodeCommand::of_program(self.program.as_deref(), args)
+        NodeCommandLine::from_program(self.program.as_deref(), args)
     }
 
-    fn status<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<NodeStatus>> {
+    fn status<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<NodeStatus>> {
         Box::pin(async move {
-            match ask(endpoint(member.address), &Request::Status {}, ASK_TIMEOUT).await? {
-                Reply::Status(fields) => Ok(node_status(&fields)),
+            match request_once(endpoint(member.address), &WireRequest::Status {}, QUERY_TIMEOUT)
+                .await?
+            {
+                WireReply::Status(fields) => Ok(parse_node_status(&fields)),
                 other => bail!("{} responded to a status request with {other:?}", member.id),
             }
         })
     }
 
-    fn wall_clock<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<WallClock>>> {
+    fn wall_clock<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
         Box::pin(async move {
-            match ask(endpoint(member.address), &Request::Status {}, ASK_TIMEOUT).await? {
-                Reply::Status(fields) => Ok(wall_clock_in(&fields)),
+            match request_once(endpoint(member.address), &WireRequest::Status {}, QUERY_TIMEOUT)
+                .await?
+            {
+                WireReply::Status(fields) => Ok(parse_wall_clock(&fields)),
                 other => bail!("{} responded to a status request with {other:?}", member.id),
             }
         })
@@ -398,13 +420,17 @@ impl System for Quorum {
         &'a self,
         member: &'a Member,
         key: &'a str,
-    ) -> Ask<'a, Result<Option<Vec<String>>>> {
+    ) -> SystemFuture<'a, Result<Option<Vec<String>>>> {
         Box::pin(async move {
-            match ask(endpoint(member.address), &Request::Replicas { key }, ASK_TIMEOUT)
-                .await
-                .context("cannot query the replicas of the key")?
+            match request_once(
+                endpoint(member.address),
+                &WireRequest::Replicas { key },
+                QUERY_TIMEOUT,
+            )
+            .await
+            .context("cannot query the replicas of the key")?
             {
-                Reply::Replicas { nodes } => Ok(Some(nodes)),
+                WireReply::Replicas { nodes } => Ok(Some(nodes)),
                 other => bail!("{} responded to a request for replicas with {other:?}", member.id),
             }
         })
@@ -416,17 +442,17 @@ impl System for Quorum {
 }
 
 /// Extracts the wall-clock time from a built-in store's status reply.
-pub(super) fn wall_clock_in(
+pub(super) fn parse_wall_clock(
     fields: &serde_json::Map<String, serde_json::Value>,
-) -> Option<WallClock> {
+) -> Option<WallClockReading> {
     let shown_ns = fields.get(WALL_NS)?.as_i64()?;
-    Some(WallClock { shown_ns, grain_ns: 0 })
+    Some(WallClockReading { shown_ns, grain_ns: 0 })
 }
 
 /// Converts a built-in store's status reply into a `NodeStatus`.
-pub(super) fn node_status(fields: &serde_json::Map<String, serde_json::Value>) -> NodeStatus {
+pub(super) fn parse_node_status(fields: &serde_json::Map<String, serde_json::Value>) -> NodeStatus {
     // Leave out the wall clock: it is not a metric whose maximum is of interest.
-    let figures: BTreeMap<String, u64> = sorting::map(
+    let metrics: BTreeMap<String, u64> = sorting::collect_map(
         fields
             .iter()
             .filter(|(name, _)| *name != WALL_NS)
@@ -435,22 +461,22 @@ pub(super) fn node_status(fields: &serde_json::Map<String, serde_json::Value>) -
     NodeStatus {
         ready: fields.get("ready").and_then(serde_json::Value::as_bool).unwrap_or(false),
         said: serde_json::Value::Object(fields.clone()).to_string(),
-        incarnation: figures.get("incarnation").copied(),
-        figures,
+        incarnation: metrics.get("incarnation").copied(),
+        figures: metrics,
     }
 }
 
 /// Converts the sibling values of a read into a list of numbers. Tombstones are skipped, because a
 /// delete does not supersede a concurrent write.
-pub(crate) fn siblings<'a>(values: impl Iterator<Item = Option<&'a str>>) -> Seen {
+pub(crate) fn siblings_to_list<'a>(values: impl Iterator<Item = Option<&'a str>>) -> ObservedValue {
     let mut numbers = Vec::new();
     for text in values.flatten() {
-        match Seen::from_text(Some(text)) {
-            Seen::Number(number) => numbers.push(number),
-            foreign => return foreign,
+        match ObservedValue::from_text(Some(text)) {
+            ObservedValue::Number(number) => numbers.push(number),
+            unexpected => return unexpected,
         }
     }
-    Seen::List(numbers)
+    ObservedValue::List(numbers)
 }
 
 /// A client bound to one node. It never retries, as a repeated put would write its value twice.
@@ -458,47 +484,48 @@ struct QuorumClient {
     node: String,
     address: SocketAddr,
     name: String,
-    connection: Option<Connection>,
+    connection: Option<WireConnection>,
 }
 
 impl StoreClient for QuorumClient {
     fn prepare<'a>(
         &'a mut self,
-        asked: &'a Asked,
-        stamp: Stamp,
+        request: &'a StoreRequest,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
-            let operation = asked.operation()?;
-            let connection = match &mut self.connection {
-                Some(connection) => connection,
-                empty => {
-                    let opened = Connection::open(self.address, &self.name, deadline).await;
-                    empty.insert(
-                        opened.map_err(|error| ErrorNote::new("unreachable", error.to_string()))?,
-                    )
-                }
-            };
+            let operation = request.operation()?;
+            let connection =
+                match &mut self.connection {
+                    Some(connection) => connection,
+                    empty => {
+                        let opened = WireConnection::open(self.address, &self.name, deadline).await;
+                        empty.insert(opened.map_err(|error| {
+                            OperationError::new("unreachable", error.to_string())
+                        })?)
+                    }
+                };
             let key = &*operation.key;
             // Give the node 90 % of the deadline: a definite failure that arrives in time helps the
             // checker more than an indeterminate outcome.
             let node_deadline = deadline * 9 / 10;
             match (operation.f, operation.argument) {
-                (Function::Read, _) => {
-                    connection.encode(&Request::Get { key }, stamp, None, node_deadline)
+                (ClientFunction::Read, _) => {
+                    connection.encode(&WireRequest::Get { key }, stamp, None, node_deadline)
                 }
-                (Function::Write, Argument::Value(value)) => connection.encode(
-                    &Request::Put { key, value: &value.to_string() },
+                (ClientFunction::Write, OperationArgument::Value(value)) => connection.encode(
+                    &WireRequest::Put { key, value: &value.to_string() },
                     stamp,
                     None,
                     node_deadline,
                 ),
                 // A write without a value is a delete.
-                (Function::Write, Argument::None) => {
-                    connection.encode(&Request::Delete { key }, stamp, None, node_deadline)
+                (ClientFunction::Write, OperationArgument::None) => {
+                    connection.encode(&WireRequest::Delete { key }, stamp, None, node_deadline)
                 }
                 (other, _) => {
-                    return Err(ErrorNote::new(
+                    return Err(OperationError::new(
                         "unsupported",
                         format!("the quorum store does not support the operation {other:?}"),
                     ));
@@ -508,36 +535,43 @@ impl StoreClient for QuorumClient {
         })
     }
 
-    fn perform<'a>(&'a mut self, asked: &'a Asked, _deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        _deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
-            let (Ok(operation), Some(connection)) = (asked.operation(), &mut self.connection)
+            let (Ok(operation), Some(connection)) = (request.operation(), &mut self.connection)
             else {
-                let note = ErrorNote::new("unreachable", "not connected");
-                return (Outcome::Failed(note), Vec::new());
+                let note = OperationError::new("unreachable", "not connected");
+                return (ClientOutcome::Failed(note), Vec::new());
             };
             let outcome = match (connection.exchange().await, operation.f) {
-                (Ok(Reply::Value { value, .. }), Function::Read) => {
-                    Outcome::Ok(Seen::from_text(value.as_deref()))
+                (Ok(WireReply::Value { value, .. }), ClientFunction::Read) => {
+                    ClientOutcome::Ok(ObservedValue::from_text(value.as_deref()))
                 }
-                (Ok(Reply::Siblings { values }), Function::Read) => {
-                    Outcome::Ok(siblings(values.iter().map(|sibling| sibling.value.as_deref())))
+                (Ok(WireReply::Siblings { values }), ClientFunction::Read) => ClientOutcome::Ok(
+                    siblings_to_list(values.iter().map(|sibling| sibling.value.as_deref())),
+                ),
+                (Ok(WireReply::Stored { .. }), ClientFunction::Write) => {
+                    ClientOutcome::Ok(ObservedValue::Nothing)
                 }
-                (Ok(Reply::Stored { .. }), Function::Write) => Outcome::Ok(Seen::Nothing),
-                (Ok(Reply::Failed(Note { kind, message, .. })), _) => {
-                    Outcome::Failed(ErrorNote::new(kind, message))
+                (Ok(WireReply::Failed(WireErrorDetails { kind, message, .. })), _) => {
+                    ClientOutcome::Failed(OperationError::new(kind, message))
                 }
-                (Ok(Reply::Unknown(Note { kind, message, .. })), _) => {
-                    Outcome::Unknown(ErrorNote::new(kind, message))
+                (Ok(WireReply::Unknown(WireErrorDetails { kind, message, .. })), _) => {
+                    ClientOutcome::Unknown(OperationError::new(kind, message))
                 }
                 (Ok(other), _) => {
-                    Outcome::Unknown(ErrorNote::new("wrong-reply", format!("{other:?}")))
+                    ClientOutcome::Unknown(OperationError::new("wrong-reply", format!("{other:?}")))
                 }
-                (Err(WireError::Io(error)), _) => {
-                    Outcome::Unknown(ErrorNote::new("connection-lost", error.to_string()))
-                }
-                (Err(error @ WireError::Malformed(_)), _) => {
-                    Outcome::Unknown(ErrorNote::new("malformed-reply", error.to_string()))
-                }
+                (Err(WireError::Io(error)), _) => ClientOutcome::Unknown(OperationError::new(
+                    "connection-lost",
+                    error.to_string(),
+                )),
+                (Err(error @ WireError::Malformed(_)), _) => ClientOutcome::Unknown(
+                    OperationError::new("malformed-reply", error.to_string()),
+                ),
             };
             (outcome, Vec::new())
         })
@@ -551,3 +585,10 @@ impl StoreClient for QuorumClient {
         self.connection = None;
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    QuorumSettings as Settings, QuorumSystem as Quorum, VersionSchemeOption as Versions,
+    default_nodes as usual_nodes, default_quorum as usual_quorum, default_replicas as usual_n,
+};

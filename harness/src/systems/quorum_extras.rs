@@ -3,14 +3,15 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_node::quorum::Upkeep;
+use squall_node::quorum::MaintenanceConfig;
 
 /// When a node removes the tombstone of a deleted key.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Reaping {
+#[schemars(rename = "Reaping")]
+pub enum ReapingOption {
     /// Once no older write can still arrive
     Safe,
     /// After a fixed time, even if older writes can still arrive
@@ -22,7 +23,8 @@ pub enum Reaping {
 /// Additional options of the quorum store. Options that are not set use the store's defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, clap::Args)]
 #[serde(default, deny_unknown_fields)]
-pub struct Extras {
+#[schemars(rename = "Extras")]
+pub struct QuorumExtras {
     /// For the `quorum` store: with `--versions hlc`, query a majority of replicas for their
     /// versions before each write
     #[arg(long, help_heading = "System")]
@@ -50,7 +52,7 @@ pub struct Extras {
     /// For the `quorum` store: when to remove the tombstone of a deleted key [default: safe]
     #[arg(long, value_name = "RULE", value_enum, help_heading = "System")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reaping: Option<Reaping>,
+    pub reaping: Option<ReapingOption>,
 
     /// For the `quorum` store: minimum age of a tombstone before it may be removed, in milliseconds
     /// [default: 2000]
@@ -59,9 +61,9 @@ pub struct Extras {
     pub reap_after_ms: Option<u64>,
 }
 
-impl Extras {
+impl QuorumExtras {
     /// No option set, so the nodes use their own defaults.
-    pub const DEFAULT: Extras = Extras {
+    pub const DEFAULT: QuorumExtras = QuorumExtras {
         version_read: false,
         digest_reads: false,
         anti_entropy_ms: None,
@@ -72,15 +74,15 @@ impl Extras {
 
     /// Returns whether no option is set.
     pub fn is_default(&self) -> bool {
-        *self == Extras::default()
+        *self == QuorumExtras::default()
     }
 
     /// Returns the options that are set, as flags and values for a node's command line.
-    pub(super) fn given(&self) -> Vec<(&'static str, Option<String>)> {
+    pub(super) fn to_flags(&self) -> Vec<(&'static str, Option<String>)> {
         let reaping = self.reaping.map(|rule| match rule {
-            Reaping::Safe => "safe",
-            Reaping::Grace => "grace",
-            Reaping::Never => "never",
+            ReapingOption::Safe => "safe",
+            ReapingOption::Grace => "grace",
+            ReapingOption::Never => "never",
         });
         let flags = [
             ("--version-read", self.version_read),
@@ -98,14 +100,14 @@ impl Extras {
     }
 
     /// Converts the options into the background maintenance settings of a simulated node.
-    pub(crate) fn upkeep(&self) -> Upkeep {
-        let default = Upkeep::default();
+    pub(crate) fn to_maintenance_config(&self) -> MaintenanceConfig {
+        let default = MaintenanceConfig::default();
         let reaping = self.reaping.map(|rule| match rule {
-            Reaping::Safe => squall_node::quorum::Reaping::Safe,
-            Reaping::Grace => squall_node::quorum::Reaping::Grace,
-            Reaping::Never => squall_node::quorum::Reaping::Never,
+            ReapingOption::Safe => squall_node::quorum::TombstonePolicy::Safe,
+            ReapingOption::Grace => squall_node::quorum::TombstonePolicy::Grace,
+            ReapingOption::Never => squall_node::quorum::TombstonePolicy::Never,
         });
-        Upkeep {
+        MaintenanceConfig {
             anti_entropy_ms: self.anti_entropy_ms.unwrap_or(default.anti_entropy_ms),
             hints: !self.no_hints,
             reaping: reaping.unwrap_or(default.reaping),
@@ -115,9 +117,13 @@ impl Extras {
 
     /// Returns the command-line flags of the options that are set.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.given().into_iter().map(|(flag, _)| flag)
+        self.to_flags().into_iter().map(|(flag, _)| flag)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{QuorumExtras as Extras, ReapingOption as Reaping};
 
 #[cfg(test)]
 mod tests {
@@ -125,18 +131,18 @@ mod tests {
 
     #[test]
     fn only_what_was_given_reaches_plan_and_node() {
-        let none = Extras::default();
+        let none = QuorumExtras::default();
         assert_eq!(serde_json::to_string(&none).expect("plain data"), "{}");
-        assert!(none.is_default() && none.given().is_empty());
-        let some = Extras {
+        assert!(none.is_default() && none.to_flags().is_empty());
+        let some = QuorumExtras {
             digest_reads: true,
             anti_entropy_ms: Some(0),
-            reaping: Some(Reaping::Grace),
-            ..Extras::default()
+            reaping: Some(ReapingOption::Grace),
+            ..QuorumExtras::default()
         };
         let text = serde_json::to_string(&some).expect("plain data");
         assert_eq!(text, r#"{"digest_reads":true,"anti_entropy_ms":0,"reaping":"grace"}"#);
-        assert_eq!(serde_json::from_str::<Extras>(&text).expect("our own"), some);
+        assert_eq!(serde_json::from_str::<QuorumExtras>(&text).expect("our own"), some);
         let names: Vec<&str> = some.names().collect();
         assert_eq!(names, ["--digest-reads", "--anti-entropy-ms", "--reaping"]);
     }

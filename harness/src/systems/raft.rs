@@ -12,23 +12,23 @@ use std::sync::{Arc, Mutex};
 use anyhow::{Result, bail};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use squall_nemeses::{Capability, Mechanism};
+use squall_nemeses::{Capability, FaultMechanism};
 use squall_node::bugs::Bug;
-use squall_workloads::{Function, StoreClient};
+use squall_workloads::{ClientFunction, StoreClient};
 
 use self::client::RaftClient;
-pub(crate) use self::exchange::{SESSION_EXPIRED, conclude, error_note, with_request};
-use super::program::Program;
-use super::quorum::{node_status, wall_clock_in};
-use super::wire::{Reply, Request, ask};
+pub(crate) use self::exchange::{SESSION_EXPIRED, to_completion, to_error_note, with_wire_request};
+use super::program::TestedProgram;
+use super::quorum::{parse_node_status, parse_wall_clock};
+use super::wire::{WireReply, WireRequest, request_once};
 use super::{
-    ASK_TIMEOUT, Ask, Asked, Member, NodeFiles, NodeStatus, Peers, Position, Standing, System,
-    SystemInfo, SystemSettings, WallClock,
+    AdminRequestOutcome, ElectionStatus, Member, MembershipView, NodeFiles, NodeStatus, Peers,
+    QUERY_TIMEOUT, System, SystemFuture, SystemInfo, SystemSettings, WallClockReading,
 };
 use crate::client::Bind;
-use crate::client::Session;
+use crate::client::StoreSession;
 use crate::codec;
-use crate::sandbox::place::NodeCommand;
+use crate::sandbox::launch::NodeCommandLine;
 
 /// The port that every node listens on, each at its own address.
 pub const PORT: u16 = 7000;
@@ -65,7 +65,8 @@ pub(super) const INFO: SystemInfo = SystemInfo {
     Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Reads {
+#[schemars(rename = "Reads")]
+pub enum ReadModeOption {
     /// The leader serves a read after a majority confirms that it is still the leader.
     #[default]
     ReadIndex,
@@ -75,12 +76,12 @@ pub enum Reads {
     Local,
 }
 
-impl Reads {
-    fn flag(self) -> &'static str {
+impl ReadModeOption {
+    fn as_arg(self) -> &'static str {
         match self {
-            Reads::ReadIndex => "read-index",
-            Reads::Lease => "lease",
-            Reads::Local => "local",
+            ReadModeOption::ReadIndex => "read-index",
+            ReadModeOption::Lease => "lease",
+            ReadModeOption::Local => "local",
         }
     }
 }
@@ -88,11 +89,12 @@ impl Reads {
 /// Settings of a Raft cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Settings {
+#[schemars(rename = "Settings")]
+pub struct RaftSettings {
     /// Number of nodes in the cluster.
     pub nodes: u32,
     /// How reads are served.
-    pub reads: Reads,
+    pub reads: ReadModeOption,
     /// Number of log entries between snapshots.
     pub snapshot_every: u32,
     /// The planted bug to enable, if any.
@@ -101,14 +103,19 @@ pub struct Settings {
     pub bug: Option<Bug>,
 }
 
-impl Default for Settings {
+impl Default for RaftSettings {
     /// Uses three nodes, the smallest cluster that tolerates a failure.
-    fn default() -> Settings {
-        Settings { nodes: 3, reads: Reads::default(), snapshot_every: 1_000, bug: None }
+    fn default() -> RaftSettings {
+        RaftSettings {
+            nodes: 3,
+            reads: ReadModeOption::default(),
+            snapshot_every: 1_000,
+            bug: None,
+        }
     }
 }
 
-impl SystemSettings for Settings {
+impl SystemSettings for RaftSettings {
     fn name(&self) -> &'static str {
         INFO.name
     }
@@ -121,29 +128,29 @@ impl SystemSettings for Settings {
         PORT
     }
 
-    fn functions(&self) -> &'static [Function] {
-        &Function::ALL
+    fn functions(&self) -> &'static [ClientFunction] {
+        &ClientFunction::ALL
     }
 
-    fn transactions(&self) -> Result<(), String> {
+    fn check_transaction_support(&self) -> Result<(), String> {
         Ok(())
     }
 
     /// Transactions are strictly serializable, because each is a single log entry.
-    fn promises(&self) -> Option<String> {
+    fn isolation_level(&self) -> Option<String> {
         Some("strong-ser".into())
     }
 
-    fn settles_in_ms(&self, latency_ms: u64) -> u64 {
+    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
         1_150 + 25 * latency_ms
     }
 
-    fn open(&self, latency_ms: u64, program: Option<&Program>) -> Result<Box<dyn System>> {
+    fn open(&self, latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
         let program = program.map(|program| program.path.clone());
-        Ok(Box::new(Raft { program, ..Raft::new(self.clone(), latency_ms) }))
+        Ok(Box::new(RaftSystem { program, ..RaftSystem::new(self.clone(), latency_ms) }))
     }
 
-    fn usual_bind(&self) -> Bind {
+    fn default_bind(&self) -> Bind {
         Bind::Follow
     }
 
@@ -165,8 +172,8 @@ impl SystemSettings for Settings {
         ]
     }
 
-    fn disclaims(&self, fault: Mechanism) -> Option<&'static str> {
-        (self.reads == Reads::Lease && fault == Mechanism::Clocks)
+    fn unsupported_mechanism_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
+        (self.reads == ReadModeOption::Lease && fault == FaultMechanism::Clocks)
             .then_some("its lease reads depend on the clocks")
     }
 
@@ -186,34 +193,34 @@ impl SystemSettings for Settings {
             }
             _ => {}
         }
-        super::validate_bug(self.bug, squall_node::bugs::Store::Raft)
+        super::validate_bug(self.bug, squall_node::bugs::BugStore::Raft)
     }
 }
 
 /// The nodes' default minimum election timeout, which suits a low-latency network.
-const ELECTION_MS: u64 = 300;
+const ELECTION_TIMEOUT_MS: u64 = 300;
 
 /// A cluster of Squall's built-in Raft store, as a system under test.
-pub struct Raft {
-    settings: Settings,
+pub struct RaftSystem {
+    settings: RaftSettings,
     /// The `squall` binary that the nodes run; `None` for the running executable.
     program: Option<PathBuf>,
     /// The nodes' minimum election timeout; `None` for their default.
     election_ms: Option<u64>,
     /// Sessions by client name, kept when a client moves to another node. Only one task drives a
     /// client at a time.
-    sessions: Mutex<BTreeMap<String, Arc<Mutex<Session>>>>,
+    sessions: Mutex<BTreeMap<String, Arc<Mutex<StoreSession>>>>,
 }
 
-impl Raft {
+impl RaftSystem {
     /// Creates a cluster with a one-way latency of up to `latency_ms`. The election timeout allows
     /// for two round trips, so that one lost heartbeat does not trigger an election.
-    pub(super) fn new(settings: Settings, latency_ms: u64) -> Raft {
-        let election_ms = (latency_ms > 0).then_some(ELECTION_MS + 4 * latency_ms);
-        Raft { settings, program: None, election_ms, sessions: Mutex::default() }
+    pub(super) fn new(settings: RaftSettings, latency_ms: u64) -> RaftSystem {
+        let election_ms = (latency_ms > 0).then_some(ELECTION_TIMEOUT_MS + 4 * latency_ms);
+        RaftSystem { settings, program: None, election_ms, sessions: Mutex::default() }
     }
 
-    fn client_of(&self, member: &Member, name: &str) -> RaftClient {
+    fn client_for(&self, member: &Member, name: &str) -> RaftClient {
         let mut sessions = self.sessions.lock().expect("no holder of this lock panics");
         RaftClient {
             node: member.id.clone(),
@@ -229,9 +236,9 @@ fn endpoint(address: Ipv4Addr) -> SocketAddr {
     SocketAddr::from((address, PORT))
 }
 
-impl System for Raft {
+impl System for RaftSystem {
     fn describe(&self) -> String {
-        let mut text = format!("raft, {} reads", self.settings.reads.flag());
+        let mut text = format!("raft, {} reads", self.settings.reads.as_arg());
         if let Some(bug) = self.settings.bug {
             text.push_str(&format!(", planted bug {}", bug.id()));
         }
@@ -242,7 +249,7 @@ impl System for Raft {
         self.program.iter().cloned().collect()
     }
 
-    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommand {
+    fn command(&self, member: &Member, peers: Peers<'_>, files: &NodeFiles) -> NodeCommandLine {
         let mut args: Vec<String> = ["node", "raft", "--id", &member.id].map(String::from).to_vec();
         args.extend(["--listen".into(), endpoint(member.address).to_string()]);
         for peer in peers.founders.iter().chain(peers.spares) {
@@ -257,7 +264,7 @@ impl System for Raft {
         args.extend(["--data".into(), files.data.display().to_string()]);
         args.extend(["--trace".into(), files.trace.display().to_string()]);
         args.extend(files.gate.map(|gate| format!("--trace-gate={gate}")));
-        args.extend(["--reads".into(), self.settings.reads.flag().into()]);
+        args.extend(["--reads".into(), self.settings.reads.as_arg().into()]);
         args.extend(["--snapshot-every".into(), self.settings.snapshot_every.to_string()]);
         if let Some(election_ms) = self.election_ms {
             args.extend(["--election-ms".into(), election_ms.to_string()]);
@@ -265,42 +272,48 @@ impl System for Raft {
         if let Some(bug) = self.settings.bug {
             args.extend(["--bug".into(), bug.id().into()]);
         }
-        NodeCommand::of_program(self.program.as_deref(), args)
+        NodeCommandLine::from_program(self.program.as_deref(), args)
     }
 
-    fn status<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<NodeStatus>> {
+    fn status<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<NodeStatus>> {
         Box::pin(async move {
-            let fields = status_of(member).await?;
-            let mut status = node_status(&fields);
-            status.ready &= serves(&fields);
+            let fields = query_status(member).await?;
+            let mut status = parse_node_status(&fields);
+            status.ready &= is_serving(&fields);
             Ok(status)
         })
     }
 
-    fn wall_clock<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<WallClock>>> {
-        Box::pin(async move { Ok(wall_clock_in(&status_of(member).await?)) })
+    fn wall_clock<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<WallClockReading>>> {
+        Box::pin(async move { Ok(parse_wall_clock(&query_status(member).await?)) })
     }
 
     fn client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
-        Box::new(self.client_of(member, name))
+        Box::new(self.client_for(member, name))
     }
 
-    fn is_leader<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<bool>>> {
+    fn is_leader<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<Option<bool>>> {
         Box::pin(async move {
-            let fields = status_of(member).await?;
+            let fields = query_status(member).await?;
             Ok(fields.get("role").and_then(serde_json::Value::as_str).map(|role| role == "leader"))
         })
     }
 
-    fn position<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Position>> {
-        Box::pin(async move { Ok(position_in(&status_of(member).await?)) })
+    fn position<'a>(&'a self, member: &'a Member) -> SystemFuture<'a, Result<ElectionStatus>> {
+        Box::pin(async move { Ok(parse_position(&query_status(member).await?)) })
     }
 
-    fn standing<'a>(&'a self, member: &'a Member) -> Ask<'a, Result<Option<Standing>>> {
+    fn standing<'a>(
+        &'a self,
+        member: &'a Member,
+    ) -> SystemFuture<'a, Result<Option<MembershipView>>> {
         Box::pin(async move {
-            let fields = serde_json::Value::Object(status_of(member).await?);
-            let fields: StandingFields = codec::from_value(&fields)?;
-            Ok(Some(Standing {
+            let fields = serde_json::Value::Object(query_status(member).await?);
+            let fields: MembershipFields = codec::from_value(&fields)?;
+            Ok(Some(MembershipView {
                 leads: fields.role == "leader",
                 term: fields.term,
                 voters: fields.voters,
@@ -315,18 +328,22 @@ impl System for Raft {
         leader: &'a Member,
         add: &'a [Member],
         remove: &'a [Member],
-    ) -> Ask<'a, Asked> {
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
         let names =
             |members: &[Member]| members.iter().map(|member| member.id.clone()).collect::<Vec<_>>();
         let (add, remove) = (names(add), names(remove));
         Box::pin(async move {
-            let request = Request::Change { add: &add, remove: &remove };
-            request_of_nemesis(leader, request).await
+            let request = WireRequest::Change { add: &add, remove: &remove };
+            send_admin_request(leader, request).await
         })
     }
 
-    fn transfer<'a>(&'a self, leader: &'a Member, to: &'a Member) -> Ask<'a, Asked> {
-        Box::pin(request_of_nemesis(leader, Request::Transfer { to: &to.id }))
+    fn transfer<'a>(
+        &'a self,
+        leader: &'a Member,
+        to: &'a Member,
+    ) -> SystemFuture<'a, AdminRequestOutcome> {
+        Box::pin(send_admin_request(leader, WireRequest::Transfer { to: &to.id }))
     }
 
     fn traces(&self) -> bool {
@@ -335,10 +352,10 @@ impl System for Raft {
 }
 
 /// Extracts candidacy and the last log position from a status. Pre-candidates count as candidates.
-fn position_in(fields: &serde_json::Map<String, serde_json::Value>) -> Position {
+fn parse_position(fields: &serde_json::Map<String, serde_json::Value>) -> ElectionStatus {
     let number = |name| fields.get(name).and_then(serde_json::Value::as_u64);
     let role = fields.get("role").and_then(serde_json::Value::as_str);
-    Position {
+    ElectionStatus {
         campaigns: matches!(role, Some("candidate" | "pre-candidate")),
         log_end: number("last_term").zip(number("last")),
     }
@@ -346,7 +363,7 @@ fn position_in(fields: &serde_json::Map<String, serde_json::Value>) -> Position 
 
 /// The fields of a node's status that describe its role and its view of the membership.
 #[derive(Deserialize)]
-struct StandingFields {
+struct MembershipFields {
     role: String,
     term: u64,
     voters: Vec<String>,
@@ -355,19 +372,23 @@ struct StandingFields {
     changing: bool,
 }
 
-async fn request_of_nemesis(leader: &Member, request: Request<'_>) -> Asked {
-    match ask(endpoint(leader.address), &request, ASK_TIMEOUT).await {
-        Ok(Reply::Members { .. } | Reply::Transferred { .. }) => Asked::Done,
-        Ok(Reply::Failed(note)) => Asked::Refused(format!("{}: {}", note.kind, note.message)),
-        Ok(Reply::Unknown(note)) => Asked::Unknown(format!("{}: {}", note.kind, note.message)),
-        Ok(other) => Asked::Unknown(format!("unexpected response {other:?}")),
-        Err(error) => Asked::Unknown(error.to_string()),
+async fn send_admin_request(leader: &Member, request: WireRequest<'_>) -> AdminRequestOutcome {
+    match request_once(endpoint(leader.address), &request, QUERY_TIMEOUT).await {
+        Ok(WireReply::Members { .. } | WireReply::Transferred { .. }) => AdminRequestOutcome::Done,
+        Ok(WireReply::Failed(note)) => {
+            AdminRequestOutcome::Refused(format!("{}: {}", note.kind, note.message))
+        }
+        Ok(WireReply::Unknown(note)) => {
+            AdminRequestOutcome::Unknown(format!("{}: {}", note.kind, note.message))
+        }
+        Ok(other) => AdminRequestOutcome::Unknown(format!("unexpected response {other:?}")),
+        Err(error) => AdminRequestOutcome::Unknown(error.to_string()),
     }
 }
 
 /// Returns whether the node knows a leader and is a voter. A node that was removed and never added
 /// back must not count as recovered.
-fn serves(fields: &serde_json::Map<String, serde_json::Value>) -> bool {
+fn is_serving(fields: &serde_json::Map<String, serde_json::Value>) -> bool {
     let knows_a_leader = fields.get("leader").is_some_and(serde_json::Value::is_string);
     let voters = fields.get("voters").and_then(serde_json::Value::as_array);
     let votes =
@@ -375,12 +396,16 @@ fn serves(fields: &serde_json::Map<String, serde_json::Value>) -> bool {
     knows_a_leader && votes
 }
 
-async fn status_of(member: &Member) -> Result<serde_json::Map<String, serde_json::Value>> {
-    match ask(endpoint(member.address), &Request::Status {}, ASK_TIMEOUT).await? {
-        Reply::Status(fields) => Ok(fields),
+async fn query_status(member: &Member) -> Result<serde_json::Map<String, serde_json::Value>> {
+    match request_once(endpoint(member.address), &WireRequest::Status {}, QUERY_TIMEOUT).await? {
+        WireReply::Status(fields) => Ok(fields),
         other => bail!("{} responded to a status request with {other:?}", member.id),
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{RaftSettings as Settings, RaftSystem as Raft, ReadModeOption as Reads};
 
 #[cfg(test)]
 mod tests {
@@ -388,8 +413,9 @@ mod tests {
 
     #[test]
     fn a_node_serves_only_with_a_leader_and_as_a_voter() {
-        let serves =
-            |text: &str| serves(&serde_json::from_str(text).expect("the test's fields are JSON"));
+        let serves = |text: &str| {
+            is_serving(&serde_json::from_str(text).expect("the test's fields are JSON"))
+        };
         assert!(serves(r#"{"member":"n2","leader":"n1","voters":["n1","n2"]}"#));
         assert!(!serves(r#"{"member":"n2","leader":null,"voters":["n1","n2"]}"#));
         assert!(
@@ -404,7 +430,7 @@ mod tests {
         let member = Member { id: "n1".into(), address: Ipv4Addr::LOCALHOST };
         let files = NodeFiles { data: "data".into(), trace: "trace".into(), gate: None };
         let election_ms = |latency_ms: u64| {
-            let raft = Raft::new(Settings::default(), latency_ms);
+            let raft = RaftSystem::new(RaftSettings::default(), latency_ms);
             let args =
                 raft.command(&member, Peers::from(std::slice::from_ref(&member)), &files).args;
             let flag = args.iter().position(|arg| arg == "--election-ms")?;

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use squall_checker::history::mark::REPLICAS_REFUSE;
 use squall_checker::siblings::{READS, READS_ARE_SETS, WRITES_REPLACE};
-use squall_nemeses::disk::Rules;
-use squall_nemeses::{Capability, FaultInfo, Mechanism};
-use squall_workloads::Function;
+use squall_nemeses::disk::DurabilityRules;
+use squall_nemeses::{Capability, FaultInfo, FaultMechanism};
+use squall_workloads::ClientFunction;
 
-use super::program::{self, Program};
-use super::rhythm::Rhythm;
+use super::program::{self, TestedProgram};
+use super::recovery_times::StoreRecoveryTimes;
 use super::{System, cluster_file, etcd, quorum, raft};
 use crate::client::Bind;
 
@@ -40,13 +40,13 @@ pub(crate) trait SystemSettings {
     fn capabilities(&self) -> Vec<Capability>;
 
     /// Returns the single-object operations that the system's clients support.
-    fn functions(&self) -> &'static [Function];
+    fn functions(&self) -> &'static [ClientFunction];
 
     /// Checks that the system's clients support transactions.
     ///
     /// # Errors
     /// One sentence that says why they do not.
-    fn transactions(&self) -> Result<(), String> {
+    fn check_transaction_support(&self) -> Result<(), String> {
         Err(format!("`{}` does not support transactions", self.name()))
     }
 
@@ -54,7 +54,7 @@ pub(crate) trait SystemSettings {
     ///
     /// # Errors
     /// One sentence that says why they do not.
-    fn queues_and_locks(&self) -> Result<(), String> {
+    fn check_queue_and_lock_support(&self) -> Result<(), String> {
         Err(format!(
             "the built-in client for `{}` does not support this workload; use a cluster file with \
              a client program",
@@ -63,18 +63,18 @@ pub(crate) trait SystemSettings {
     }
 
     /// Returns the isolation level that the system claims for transactions, if known.
-    fn promises(&self) -> Option<String> {
+    fn isolation_level(&self) -> Option<String> {
         None
     }
 
     /// Returns the isolation level that the system claims for one workload, if known.
-    fn promises_of(&self, _workload: &str) -> Option<String> {
-        self.promises()
+    fn isolation_level_for(&self, _workload: &str) -> Option<String> {
+        self.isolation_level()
     }
 
     /// Returns whether the system claims any guarantee for the workload. If not, no anomaly in it
     /// is a violation.
-    fn promises_anything_of(&self, _workload: &str) -> bool {
+    fn has_guarantee_for(&self, _workload: &str) -> bool {
         true
     }
 
@@ -84,12 +84,12 @@ pub(crate) trait SystemSettings {
     }
 
     /// Returns whether the system can delete keys.
-    fn has_deletes(&self) -> bool {
+    fn supports_deletes(&self) -> bool {
         false
     }
 
     /// Returns extra history header fields for the workload, such as its model or lock lease.
-    fn says_of_objects(&self, _workload: &str) -> Map<String, Value> {
+    fn workload_header_fields(&self, _workload: &str) -> Map<String, Value> {
         Map::new()
     }
 
@@ -97,10 +97,10 @@ pub(crate) trait SystemSettings {
     ///
     /// It allows for two elections, or two attempts at an operation in a leaderless store. Faults
     /// that arrive just as a cluster settles find more bugs than the same faults further apart.
-    fn settles_in_ms(&self, latency_ms: u64) -> u64;
+    fn settle_time_ms(&self, latency_ms: u64) -> u64;
 
     /// Returns the system's restart and failover times, if they have been measured.
-    fn rhythm(&self) -> Option<Rhythm> {
+    fn recovery_times(&self) -> Option<StoreRecoveryTimes> {
         None
     }
 
@@ -109,7 +109,7 @@ pub(crate) trait SystemSettings {
     ///
     /// # Errors
     /// If the binary is not installed. The message says how to get it.
-    fn open(&self, latency_ms: u64, program: Option<&Program>) -> Result<Box<dyn System>>;
+    fn open(&self, latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>>;
 
     /// Returns file names that the program may have in a published release, most likely first.
     fn program_names(&self) -> Vec<String> {
@@ -120,16 +120,16 @@ pub(crate) trait SystemSettings {
     ///
     /// # Errors
     /// If the program is not installed. The message says how to get it.
-    fn usual_program(&self) -> Result<(PathBuf, String)> {
-        program::this_program()
+    fn default_program(&self) -> Result<(PathBuf, String)> {
+        program::current_executable()
     }
 
     /// Extracts the version from a program's `--version` output.
     ///
     /// # Errors
     /// If the program belongs to another system or is too old.
-    fn version_in(&self, said: &str) -> Result<String> {
-        program::squall_version_in(said)
+    fn parse_version(&self, output: &str) -> Result<String> {
+        program::parse_squall_version(output)
     }
 
     /// Checks a rolling upgrade between two versions, and returns whether the store's documentation
@@ -137,32 +137,32 @@ pub(crate) trait SystemSettings {
     ///
     /// # Errors
     /// If the two versions cannot run in one cluster.
-    fn upgrades(&self, _from: &str, _to: &str) -> Result<bool, String> {
+    fn check_upgrade(&self, _from: &str, _to: &str) -> Result<bool, String> {
         Ok(true)
     }
 
     /// Returns the file system durability rules that the system relies on.
-    fn disk_rules(&self) -> Rules {
-        Rules::PosixStrict
+    fn disk_rules(&self) -> DurabilityRules {
+        DurabilityRules::PosixStrict
     }
 
     /// Returns why the system, with these settings, does not claim to tolerate a fault mechanism.
-    fn disclaims(&self, _fault: Mechanism) -> Option<&'static str> {
+    fn unsupported_mechanism_reason(&self, _fault: FaultMechanism) -> Option<&'static str> {
         None
     }
 
     /// Returns why the system does not claim to tolerate this particular kind of fault.
-    fn disclaims_kind(&self, fault: &FaultInfo) -> Option<String> {
-        self.disclaims(fault.mechanism).map(str::to_owned)
+    fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {
+        self.unsupported_mechanism_reason(fault.mechanism).map(str::to_owned)
     }
 
     /// Returns whether the system is defined by a cluster file.
-    fn is_described(&self) -> bool {
+    fn is_cluster_file(&self) -> bool {
         false
     }
 
     /// Returns whether the cluster is already running, so that Squall starts no nodes.
-    fn is_elsewhere(&self) -> bool {
+    fn is_external(&self) -> bool {
         false
     }
 
@@ -172,13 +172,13 @@ pub(crate) trait SystemSettings {
     }
 
     /// Returns the kinds of fault that the system defines itself.
-    fn own_kinds(&self) -> Vec<&'static FaultInfo> {
+    fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
         Vec::new()
     }
 
     /// Returns how clients choose a node by default. In a leader-based store, a client pinned to
     /// one node would mostly be refused.
-    fn usual_bind(&self) -> Bind {
+    fn default_bind(&self) -> Bind {
         Bind::Node
     }
 
@@ -210,13 +210,13 @@ pub(crate) trait SystemSettings {
 #[non_exhaustive]
 pub enum SystemPlan {
     /// Squall's built-in quorum store.
-    Quorum(quorum::Settings),
+    Quorum(quorum::QuorumSettings),
     /// Squall's built-in Raft store.
-    Raft(raft::Settings),
+    Raft(raft::RaftSettings),
     /// etcd 3.
-    Etcd(etcd::Settings),
+    Etcd(etcd::EtcdSettings),
     /// A database that is described by a cluster file.
-    ClusterFile(Box<cluster_file::Settings>),
+    ClusterFile(Box<cluster_file::ClusterFileSettings>),
 }
 
 impl SystemPlan {
@@ -264,24 +264,24 @@ impl SystemPlan {
     }
 
     /// Returns the file system durability rules that the system relies on.
-    pub fn disk_rules(&self) -> Rules {
+    pub fn disk_rules(&self) -> DurabilityRules {
         self.settings().disk_rules()
     }
 
     /// Returns why the system, with these settings, does not claim to tolerate `fault`; `None` if
     /// it does. Such a fault is injected only when requested by name.
-    pub fn disclaims(&self, fault: Mechanism) -> Option<&'static str> {
-        self.settings().disclaims(fault)
+    pub fn unsupported_mechanism_reason(&self, fault: FaultMechanism) -> Option<&'static str> {
+        self.settings().unsupported_mechanism_reason(fault)
     }
 
     /// Returns the single-object operations that the system's clients support.
-    pub fn functions(&self) -> &'static [Function] {
+    pub fn functions(&self) -> &'static [ClientFunction] {
         self.settings().functions()
     }
 
     /// Returns the isolation level that the system claims for transactions, if known.
-    pub fn promises(&self) -> Option<String> {
-        self.settings().promises()
+    pub fn isolation_level(&self) -> Option<String> {
+        self.settings().isolation_level()
     }
 
     /// Returns whether a read yields all concurrently written values (siblings) rather than one.
@@ -291,15 +291,15 @@ impl SystemPlan {
 
     /// Builds the extra fields of a history's header: the number of clients, whether they retry,
     /// and the system's read and write semantics.
-    pub(crate) fn header_extra(
+    pub(crate) fn extra_header_fields(
         &self,
-        seats: u32,
+        n_clients: u32,
         retries: bool,
     ) -> serde_json::Map<String, serde_json::Value> {
-        // `seats` is the stride of process numbers, which shows which processes are the same
+        // `n_clients` is the stride of process numbers, which shows which processes are the same
         // client.
         let mut extra = serde_json::Map::from_iter([
-            ("seats".into(), seats.into()),
+            ("seats".into(), n_clients.into()),
             ("retries".into(), retries.into()),
         ]);
         if self.settings().replicas_may_refuse() {
@@ -319,7 +319,7 @@ impl SystemPlan {
     /// # Errors
     /// If the binary is not installed. The message says how to get it.
     pub fn open(&self) -> Result<Box<dyn System>> {
-        self.open_across(0)
+        self.open_with_latency(0)
     }
 
     /// Builds the system for a one-way latency of up to `latency_ms` between nodes. Heartbeat and
@@ -328,7 +328,7 @@ impl SystemPlan {
     ///
     /// # Errors
     /// As [`SystemPlan::open`].
-    pub fn open_across(&self, latency_ms: u64) -> Result<Box<dyn System>> {
+    pub fn open_with_latency(&self, latency_ms: u64) -> Result<Box<dyn System>> {
         self.settings().open(latency_ms, None)
     }
 
@@ -336,10 +336,10 @@ impl SystemPlan {
     ///
     /// # Errors
     /// As [`SystemPlan::open`].
-    pub(crate) fn open_program(
+    pub(crate) fn open_with_program(
         &self,
         latency_ms: u64,
-        program: Option<&Program>,
+        program: Option<&TestedProgram>,
     ) -> Result<Box<dyn System>> {
         self.settings().open(latency_ms, program)
     }

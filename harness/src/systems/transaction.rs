@@ -4,68 +4,70 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall_workloads::{Micro, Seen, Transaction};
+use squall_workloads::{ClientMicroOp, ClientTransaction, ObservedValue};
 
 /// Encodes a list element, including its terminating comma.
-pub(super) fn element(value: i64) -> String {
+pub(super) fn encode_element(value: i64) -> String {
     format!("{value},")
 }
 
 /// Parses a stored list such as `17,3,`. Malformed text is kept as an unexpected value.
-pub(super) fn elements(text: &str) -> Seen {
-    let element = |item: &str| match Seen::from_text(Some(item)) {
-        Seen::Number(number) => Some(number),
+pub(super) fn parse_list(text: &str) -> ObservedValue {
+    let element = |item: &str| match ObservedValue::from_text(Some(item)) {
+        ObservedValue::Number(number) => Some(number),
         _ => None,
     };
     let items: Option<Vec<i64>> = text.split_terminator(',').map(element).collect();
     match items {
         // Without a trailing comma, the last element was truncated.
-        Some(items) if text.is_empty() || text.ends_with(',') => Seen::List(items),
-        _ => Seen::foreign(text),
+        Some(items) if text.is_empty() || text.ends_with(',') => ObservedValue::List(items),
+        _ => ObservedValue::foreign(text),
     }
 }
 
 /// Returns the value that a micro-operation reads if its key holds `text`.
-pub(super) fn seen(micro: &Micro, text: Option<&str>) -> Seen {
+pub(super) fn observed_value(micro: &ClientMicroOp, text: Option<&str>) -> ObservedValue {
     match micro {
-        Micro::Read { .. } => Seen::from_text(text),
-        Micro::ReadList { .. } => elements(text.unwrap_or_default()),
-        _ => Seen::Nothing,
+        ClientMicroOp::Read { .. } => ObservedValue::from_text(text),
+        ClientMicroOp::ReadList { .. } => parse_list(text.unwrap_or_default()),
+        _ => ObservedValue::Nothing,
     }
 }
 
 /// The reads and writes that result from evaluating a transaction on the client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Played {
+pub(super) struct TxnEffects {
     /// The value that each micro-operation read.
-    pub(super) seen: Vec<Seen>,
+    pub(super) observed: Vec<ObservedValue>,
     /// The new value of each key that the transaction writes.
     pub(super) written: BTreeMap<Arc<str>, String>,
 }
 
 /// Evaluates a transaction on the client, for a store that can only compare and write. Returns
 /// `None` if a balance would become negative, overflows or is not a number.
-pub(super) fn play(
-    transaction: &Transaction,
-    held: impl Fn(&str) -> Option<String>,
-) -> Option<Played> {
-    let mut played = Played::default();
-    for micro in transaction.micros() {
+pub(super) fn evaluate_locally(
+    transaction: &ClientTransaction,
+    stored_value: impl Fn(&str) -> Option<String>,
+) -> Option<TxnEffects> {
+    let mut effects = TxnEffects::default();
+    for micro in transaction.micro_ops() {
         let key = micro.key();
-        let before = played.written.get(key).cloned().or_else(|| held(key));
-        played.seen.push(seen(micro, before.as_deref()));
+        let before = effects.written.get(key).cloned().or_else(|| stored_value(key));
+        effects.observed.push(observed_value(micro, before.as_deref()));
         let after = match micro {
-            Micro::Write { value, .. } => value.to_string(),
-            Micro::Append { value, .. } => before.unwrap_or_default() + &element(*value),
-            Micro::Add { amount, opening, .. } => {
+            ClientMicroOp::Write { value, .. } => value.to_string(),
+            ClientMicroOp::Append { value, .. } => {
+                before.unwrap_or_default() + &encode_element(*value)
+            }
+            ClientMicroOp::Add { amount, opening, .. } => {
                 let before = before.map_or(Some(*opening), |text| text.parse().ok())?;
                 before.checked_add(*amount).filter(|sum| *sum >= 0)?.to_string()
             }
             _ => continue,
         };
-        played.written.insert(Arc::clone(key), after);
+        effects.written.insert(Arc::clone(key), after);
     }
-    Some(played)
+    Some(effects)
 }
 
 #[cfg(test)]
@@ -74,36 +76,42 @@ mod tests {
 
     #[test]
     fn lists_elements() {
-        assert_eq!(elements(""), Seen::List(vec![]));
-        assert_eq!(elements("17,3,"), Seen::List(vec![17, 3]));
-        for foreign in ["17", "17,,", "17,x,", "017,"] {
-            assert_eq!(elements(foreign), Seen::Foreign(foreign.into()));
+        assert_eq!(parse_list(""), ObservedValue::List(vec![]));
+        assert_eq!(parse_list("17,3,"), ObservedValue::List(vec![17, 3]));
+        for malformed in ["17", "17,,", "17,x,", "017,"] {
+            assert_eq!(parse_list(malformed), ObservedValue::Foreign(malformed.into()));
         }
     }
 
     #[test]
     fn a_transaction_sees_its_own_writes() {
         let key = || -> Arc<str> { "x".into() };
-        let transaction = Transaction::new([
-            Micro::ReadList { key: key() },
-            Micro::Append { key: key(), value: 3 },
-            Micro::ReadList { key: key() },
-            Micro::Write { key: "y".into(), value: 4 },
+        let transaction = ClientTransaction::new([
+            ClientMicroOp::ReadList { key: key() },
+            ClientMicroOp::Append { key: key(), value: 3 },
+            ClientMicroOp::ReadList { key: key() },
+            ClientMicroOp::Write { key: "y".into(), value: 4 },
         ]);
-        let played = play(&transaction, |key| (key == "x").then(|| "17,".to_owned()));
-        let played = played.expect("nothing can be refused");
-        let lists = [Seen::List(vec![17]), Seen::Nothing, Seen::List(vec![17, 3]), Seen::Nothing];
-        assert_eq!(played.seen, lists);
-        assert_eq!(played.written["x"], "17,3,");
-        assert_eq!(played.written["y"], "4");
+        let effects = evaluate_locally(&transaction, |key| (key == "x").then(|| "17,".to_owned()));
+        let effects = effects.expect("nothing can be refused");
+        let lists = [
+            ObservedValue::List(vec![17]),
+            ObservedValue::Nothing,
+            ObservedValue::List(vec![17, 3]),
+            ObservedValue::Nothing,
+        ];
+        assert_eq!(effects.observed, lists);
+        assert_eq!(effects.written["x"], "17,3,");
+        assert_eq!(effects.written["y"], "4");
     }
 
     #[test]
-    fn nobody_pays_what_he_does_not_have() {
-        let transfer = |amount| Transaction::transfer("a".into(), "b".into(), amount, 100);
-        let held = |key: &str| (key == "a").then(|| "20".to_owned());
-        assert_eq!(play(&transfer(21), held), None);
-        let written = play(&transfer(20), held).expect("he has as much").written;
+    fn a_transfer_cannot_overdraw_an_account() {
+        let transfer = |amount| ClientTransaction::transfer("a".into(), "b".into(), amount, 100);
+        let stored_value = |key: &str| (key == "a").then(|| "20".to_owned());
+        assert_eq!(evaluate_locally(&transfer(21), stored_value), None);
+        let written =
+            evaluate_locally(&transfer(20), stored_value).expect("he has as much").written;
         assert_eq!((written["a"].as_str(), written["b"].as_str()), ("0", "120"));
     }
 }

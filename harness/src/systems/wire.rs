@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use squall_workloads::Stamp;
+use squall_workloads::IdempotencyKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -19,7 +19,7 @@ const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The body of a client request to a built-in store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Request<'a> {
+pub(crate) enum WireRequest<'a> {
     /// Reads the value of a key.
     Get { key: &'a str },
     /// Stores a value under a key.
@@ -38,7 +38,7 @@ pub(crate) enum Request<'a> {
     /// Reads and writes several keys atomically.
     Transaction {
         /// The micro-operations, in execution order.
-        parts: &'a [Part<'a>],
+        parts: &'a [WireMicroOp<'a>],
     },
     /// Opens a client session, which deduplicates retried commands.
     Session {},
@@ -60,7 +60,7 @@ pub(crate) enum Request<'a> {
 /// One micro-operation of a transaction request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Part<'a> {
+pub(crate) enum WireMicroOp<'a> {
     /// Reads the value of a key.
     Get { key: &'a str },
     /// Stores a value under a key.
@@ -79,7 +79,7 @@ pub(crate) enum Part<'a> {
 /// The body of a reply from a built-in store.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Reply {
+pub(crate) enum WireReply {
     /// The reply to a get.
     Value {
         /// `None` if the key was never written.
@@ -91,7 +91,7 @@ pub(crate) enum Reply {
     /// The reply to a get from a store that keeps concurrent values.
     Siblings {
         /// All concurrent values; empty if the key was never written.
-        values: Vec<Sibling>,
+        values: Vec<WireSibling>,
     },
     /// The reply to a successful put, append or delete.
     Stored {
@@ -120,9 +120,9 @@ pub(crate) enum Reply {
     /// Leadership has moved to another node.
     Transferred {},
     /// The request definitely had no effect.
-    Failed(Note),
+    Failed(WireErrorDetails),
     /// The request may have taken effect, or may still do so.
-    Unknown(Note),
+    Unknown(WireErrorDetails),
     /// The reply to a replica query.
     Replicas {
         /// The key's home replicas, in ring order.
@@ -134,7 +134,7 @@ pub(crate) enum Reply {
 
 /// One of the concurrent values of a key.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
-pub(crate) struct Sibling {
+pub(crate) struct WireSibling {
     /// The value; `None` for a tombstone.
     pub(crate) value: Option<String>,
     /// The value's version, in a store-specific format.
@@ -144,7 +144,7 @@ pub(crate) struct Sibling {
 
 /// The error details in a `Failed` or `Unknown` reply.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-pub(crate) struct Note {
+pub(crate) struct WireErrorDetails {
     /// A short error code, such as `no-quorum` or `timeout`.
     pub(crate) kind: String,
     /// A human-readable description.
@@ -156,14 +156,14 @@ pub(crate) struct Note {
 }
 
 #[derive(Serialize)]
-struct RequestFrame<'a> {
+struct WireRequestFrame<'a> {
     v: u32,
-    header: RequestHeader<'a>,
-    body: &'a Request<'a>,
+    header: WireRequestHeader<'a>,
+    body: &'a WireRequest<'a>,
 }
 
 #[derive(Serialize)]
-struct RequestHeader<'a> {
+struct WireRequestHeader<'a> {
     id: u64,
     client: &'a str,
     seq: u64,
@@ -173,14 +173,14 @@ struct RequestHeader<'a> {
 }
 
 #[derive(Deserialize)]
-struct ReplyFrame {
+struct WireReplyFrame {
     v: u32,
-    header: ReplyHeader,
-    body: Reply,
+    header: WireReplyHeader,
+    body: WireReply,
 }
 
 #[derive(Deserialize)]
-struct ReplyHeader {
+struct WireReplyHeader {
     id: u64,
 }
 
@@ -196,7 +196,7 @@ pub(crate) enum WireError {
 }
 
 /// A connection to one node of a built-in store, with one request in flight at a time.
-pub(crate) struct Connection {
+pub(crate) struct WireConnection {
     stream: TcpStream,
     client: String,
     next_id: u64,
@@ -204,18 +204,18 @@ pub(crate) struct Connection {
     input: Vec<u8>,
 }
 
-impl Connection {
+impl WireConnection {
     /// Connects within `timeout`.
     pub(crate) async fn open(
         address: SocketAddr,
         client: &str,
         timeout: Duration,
-    ) -> Result<Connection, WireError> {
+    ) -> Result<WireConnection, WireError> {
         let stream = tokio::time::timeout(timeout, TcpStream::connect(address))
             .await
             .map_err(|_| timed_out("connection"))??;
         stream.set_nodelay(true)?;
-        Ok(Connection {
+        Ok(WireConnection {
             stream,
             client: client.to_owned(),
             next_id: 0,
@@ -228,25 +228,25 @@ impl Connection {
     /// `session` and `stamp` to detect duplicate operations.
     pub(crate) fn encode(
         &mut self,
-        request: &Request<'_>,
-        stamp: Stamp,
+        request: &WireRequest<'_>,
+        stamp: IdempotencyKey,
         session: Option<u64>,
         deadline: Duration,
     ) {
         self.next_id += 1;
-        let header = RequestHeader {
+        let header = WireRequestHeader {
             id: self.next_id,
             client: &self.client,
             seq: stamp.0,
             session,
             deadline_ms: u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX),
         };
-        encode_frame(&RequestFrame { v: 1, header, body: request }, &mut self.out);
+        encode_frame(&WireRequestFrame { v: 1, header, body: request }, &mut self.out);
     }
 
     /// Sends the encoded request and awaits its reply. Replies to earlier, abandoned requests are
     /// skipped by their id.
-    pub(crate) async fn exchange(&mut self) -> Result<Reply, WireError> {
+    pub(crate) async fn exchange(&mut self) -> Result<WireReply, WireError> {
         self.stream.write_all(&self.out).await?;
         loop {
             let reply = self.read_reply().await?;
@@ -256,7 +256,7 @@ impl Connection {
         }
     }
 
-    async fn read_reply(&mut self) -> Result<ReplyFrame, WireError> {
+    async fn read_reply(&mut self) -> Result<WireReplyFrame, WireError> {
         let length = self.stream.read_u32().await? as usize;
         if length == 0 || length > FRAME_BYTES_MAX {
             return Err(WireError::Malformed(format!(
@@ -275,14 +275,14 @@ impl Connection {
 const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Sends one request on a new connection and waits for the reply, all within `timeout`.
-pub(crate) async fn ask(
+pub(crate) async fn request_once(
     address: SocketAddr,
-    request: &Request<'_>,
+    request: &WireRequest<'_>,
     timeout: Duration,
-) -> Result<Reply, WireError> {
+) -> Result<WireReply, WireError> {
     tokio::time::timeout(timeout, async {
-        let mut connection = connect_soon(address).await?;
-        connection.encode(request, Stamp(1), None, timeout);
+        let mut connection = connect_with_retries(address).await?;
+        connection.encode(request, IdempotencyKey(1), None, timeout);
         connection.exchange().await
     })
     .await
@@ -290,12 +290,12 @@ pub(crate) async fn ask(
 }
 
 /// Connects, retrying on timeouts rather than waiting for a retransmission. Other errors are final.
-async fn connect_soon(address: SocketAddr) -> Result<Connection, WireError> {
-    let mut patience = FIRST_CONNECT_TIMEOUT;
+async fn connect_with_retries(address: SocketAddr) -> Result<WireConnection, WireError> {
+    let mut timeout = FIRST_CONNECT_TIMEOUT;
     loop {
-        match Connection::open(address, "squall", patience).await {
+        match WireConnection::open(address, "squall", timeout).await {
             Err(WireError::Io(error)) if error.kind() == std::io::ErrorKind::TimedOut => {
-                patience *= 2
+                timeout *= 2
             }
             done => return done,
         }
@@ -316,8 +316,8 @@ fn encode_frame(frame: &impl Serialize, out: &mut Vec<u8>) {
     out[..4].copy_from_slice(&length.to_be_bytes());
 }
 
-fn decode_reply(payload: &[u8]) -> Result<ReplyFrame, WireError> {
-    let frame: ReplyFrame =
+fn decode_reply(payload: &[u8]) -> Result<WireReplyFrame, WireError> {
+    let frame: WireReplyFrame =
         serde_json::from_slice(payload).map_err(|error| WireError::Malformed(error.to_string()))?;
     if frame.v == 0 || frame.v > 2 {
         return Err(WireError::Malformed(format!(

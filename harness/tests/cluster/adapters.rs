@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use crate::common::{LINES, Said, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{
+    CapturedOutput, LINES_MODULE, Squall, exit_code, require_python, sandbox_or_skip,
+};
 
 /// A Python store in which n1 holds the data and the other nodes proxy or redirect to n1.
 const STORE: &str = r#"
@@ -38,38 +40,38 @@ Server((me, 8080), Node).serve_forever()
 "#;
 
 /// Returns a cluster file for `STORE`, with `extra_fields` inserted before `[http]`.
-fn file(run: &str, more: &str) -> String {
+fn cluster_file(run: &str, extra_fields: &str) -> String {
     format!(
-        "port = 8080\nrun = '''{run}'''\n{more}\n[http]\nread = \"GET /$KEY\"\n\
+        "port = 8080\nrun = '''{run}'''\n{extra_fields}\n[http]\nread = \"GET /$KEY\"\n\
          write = \"PUT /$KEY\\n\\n$VALUE\"\nvalue = \"/value\"\n"
     )
 }
 
-fn store(how: &str) -> String {
-    format!("exec python3 $FILES/store.py {how} $IP $PEERS")
+fn store_command(mode: &str) -> String {
+    format!("exec python3 $FILES/store.py {mode} $IP $PEERS")
 }
 
 /// Creates a test directory that contains `store.py`. Returns `None` if the test must be skipped.
-fn begin() -> Option<Squall> {
+fn setup_or_skip() -> Option<Squall> {
     require_python();
     let squall = sandbox_or_skip()?;
-    fs::write(squall.folder().join("store.py"), STORE).expect("a store");
+    fs::write(squall.dir().join("store.py"), STORE).expect("a store");
     Some(squall)
 }
 
-fn run(squall: &Squall, text: &str, more: &[&str]) -> Said {
-    fs::write(squall.folder().join("db.toml"), text).expect("a cluster file");
-    let words = ["run", "db.toml", "--seed", "4", "--time", "5s", "--faults", "none"];
-    squall.run(&[&words[..], more].concat())
+fn run_cluster_file(squall: &Squall, text: &str, extra_args: &[&str]) -> CapturedOutput {
+    fs::write(squall.dir().join("db.toml"), text).expect("a cluster file");
+    let args = ["run", "db.toml", "--seed", "4", "--time", "5s", "--faults", "none"];
+    squall.run(&[&args[..], extra_args].concat())
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn an_error_behind_status_200_accuses_nobody_and_the_doctor_asks_what_it_means() {
-    let Some(squall) = begin() else { return };
-    let said = run(&squall, &file(&store("errors"), ""), &[]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
-    assert!(said.stdout.contains("error-in-answer"), "{}", said.text());
+fn an_error_with_status_200_is_no_violation_and_the_doctor_flags_it() {
+    let Some(squall) = setup_or_skip() else { return };
+    let output = run_cluster_file(&squall, &cluster_file(&store_command("errors"), ""), &[]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    assert!(output.stdout.contains("error-in-answer"), "{}", output.text());
     let doctor = squall.run(&["doctor", "db.toml"]);
     assert!(doctor.stdout.contains(r#"failed = ["database is locked"]"#), "{}", doctor.text());
 }
@@ -77,9 +79,9 @@ fn an_error_behind_status_200_accuses_nobody_and_the_doctor_asks_what_it_means()
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn followers_that_redirect_their_clients_are_replicas() {
-    let Some(squall) = begin() else { return };
-    let said = run(&squall, &file(&store("redirects"), ""), &[]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let Some(squall) = setup_or_skip() else { return };
+    let output = run_cluster_file(&squall, &cluster_file(&store_command("redirects"), ""), &[]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
     let doctor = squall.run(&["doctor", "db.toml"]);
     assert!(
         doctor.stdout.contains("set `leader` in the cluster file so that clients connect"),
@@ -91,34 +93,46 @@ fn followers_that_redirect_their_clients_are_replicas() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_node_may_serve_no_clients_if_the_file_says_when_it_is_up() {
-    let Some(squall) = begin() else { return };
+    let Some(squall) = setup_or_skip() else { return };
     let votes = "[ $NODE != n3 ] || exec sleep 1000\n";
-    let said = run(&squall, &file(&(votes.to_owned() + &store("plain")), "ready = 'true'"), &[]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let output = run_cluster_file(
+        &squall,
+        &cluster_file(&(votes.to_owned() + &store_command("plain")), "ready = 'true'"),
+        &[],
+    );
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_port_may_open_after_setup() {
-    let Some(squall) = begin() else { return };
+    let Some(squall) = setup_or_skip() else { return };
     let setup = "setup = '''for i in $(seq $N); do python3 -c \"import socket, sys; \
         socket.create_connection((sys.argv[1], 9000))\" n$i; done'''";
-    let said = run(&squall, &file(&store("waits"), &format!("ready = 'true'\n{setup}")), &[]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let output = run_cluster_file(
+        &squall,
+        &cluster_file(&store_command("waits"), &format!("ready = 'true'\n{setup}")),
+        &[],
+    );
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_question_for_the_leader_that_takes_too_long_is_named() {
-    let Some(squall) = begin() else { return };
+fn a_slow_leader_command_is_reported() {
+    let Some(squall) = setup_or_skip() else { return };
     let leader = "leader = 'sleep 30; test $NODE = n1'";
-    let said = run(&squall, &file(&store("plain"), leader), &[]);
-    assert_eq!(exit_code(&said), 255, "{}", said.text());
-    assert!(said.stdout.contains("`leader` check did not finish within 2 s"), "{}", said.text());
+    let output = run_cluster_file(&squall, &cluster_file(&store_command("plain"), leader), &[]);
+    assert_eq!(exit_code(&output), 255, "{}", output.text());
+    assert!(
+        output.stdout.contains("`leader` check did not finish within 2 s"),
+        "{}",
+        output.text()
+    );
 }
 
 /// An in-memory list-append store. Its client exits on any request other than a transaction.
-const LISTS: &str = r#"
+const LISTS_STORE: &str = r#"
 import lines
 lists = {}
 def answer(steps):
@@ -141,59 +155,59 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_client_may_know_transactions_and_nothing_else() {
-    let Some(squall) = begin() else { return };
-    for (name, text) in [LINES, ("lists.py", LISTS), ("client.py", LISTS_CLIENT)] {
-        fs::write(squall.folder().join(name), text).expect("a program");
+fn a_client_may_support_only_transactions() {
+    let Some(squall) = setup_or_skip() else { return };
+    for (name, text) in [LINES_MODULE, ("lists.py", LISTS_STORE), ("client.py", LISTS_CLIENT)] {
+        fs::write(squall.dir().join(name), text).expect("a program");
     }
     let text = "port = 8080\nrun = 'exec python3 $FILES/lists.py'\nclient = 'python3 client.py'\n";
-    let said = run(&squall, text, &["--workload", "list-append"]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
-    assert!(said.stdout.contains("did not test partitions, node crashes"), "{}", said.text());
+    let output = run_cluster_file(&squall, text, &["--workload", "list-append"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    assert!(output.stdout.contains("did not test partitions, node crashes"), "{}", output.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_client_program_may_meet_nodes_that_serve_nobody() {
-    let Some(squall) = begin() else { return };
+    let Some(squall) = setup_or_skip() else { return };
     let refusal = "    if '\"node\":\"n1\"' not in line:\n        \
         print('{\"failed\": \"closed\"}', flush=True)\n        continue\n    node = node or";
     let client = LISTS_CLIENT.replace("    node = node or", refusal);
-    for (name, text) in [LINES, ("lists.py", LISTS), ("client.py", &*client)] {
-        fs::write(squall.folder().join(name), text).expect("a program");
+    for (name, text) in [LINES_MODULE, ("lists.py", LISTS_STORE), ("client.py", &*client)] {
+        fs::write(squall.dir().join(name), text).expect("a program");
     }
     let text = "port = 8080\nclient = 'python3 client.py'\nready = 'true'\n\
         run = '[ $NODE = n1 ] || exec sleep 1000; exec python3 $FILES/lists.py'\n";
-    let said = run(&squall, text, &["--workload", "list-append"]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let output = run_cluster_file(&squall, text, &["--workload", "list-append"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_program_that_starts_another_one_is_named_with_it() {
+fn a_wrapper_is_reported_with_the_program_that_it_starts() {
     use std::os::unix::fs::PermissionsExt;
-    let Some(squall) = begin() else { return };
-    let wrapper = squall.folder().join("new-store");
-    let files = squall.folder().display();
+    let Some(squall) = setup_or_skip() else { return };
+    let wrapper = squall.dir().join("new-store");
+    let files = squall.dir().display();
     let text = format!("#!/bin/sh\nexec python3 {files}/store.py plain \"$@\"\n");
     fs::write(&wrapper, text).expect("a wrapper");
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("a program");
-    let text = file("$PROGRAM $IP $PEERS", "");
-    let said = run(&squall, &text, &["--program", "new-store"]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let text = cluster_file("$PROGRAM $IP $PEERS", "");
+    let output = run_cluster_file(&squall, &text, &["--program", "new-store"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
     let named = format!("{files}/store.py, SHA-256 ");
     assert!(
-        said.stdout.contains("new-store itself, but by a program that it started"),
+        output.stdout.contains("new-store itself, but by a program that it started"),
         "{}",
-        said.text()
+        output.text()
     );
-    assert!(said.stdout.contains(&named), "{}", said.text());
+    assert!(output.stdout.contains(&named), "{}", output.text());
     let kept = fs::read_to_string(squall.latest().join("program.json")).expect("a file");
     assert!(kept.contains("\"starts\""), "{kept}");
 }
 
 /// A Maelstrom node that forwards new messages to the neighbours listed in `topology`.
-const GOSSIP: &str = r#"
+const GOSSIP_NODE: &str = r#"
 import json, sys
 me, neighbours, seen = None, [], []
 def send(dest, body): print(json.dumps({"src": me, "dest": dest, "body": body}), flush=True)
@@ -212,11 +226,11 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn nodes_of_the_exercise_broadcast_hear_who_their_neighbours_are() {
-    let Some(squall) = begin() else { return };
-    fs::write(squall.folder().join("gossip.py"), GOSSIP).expect("a node");
+fn maelstrom_broadcast_nodes_receive_their_topology() {
+    let Some(squall) = setup_or_skip() else { return };
+    fs::write(squall.dir().join("gossip.py"), GOSSIP_NODE).expect("a node");
     let text = "port = 4000\nrun = 'squall maelstrom python3 $FILES/gossip.py'\n\
         client = 'squall maelstrom --client --set broadcast'\npromises = 'durable'\n";
-    let said = run(&squall, text, &["--workload", "set"]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let output = run_cluster_file(&squall, text, &["--workload", "set"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
 }

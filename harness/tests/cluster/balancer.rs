@@ -6,28 +6,28 @@
     reason = "part of tests, though outside a #[test]"
 )]
 
-use crate::common::{Said, sandbox_or_skip};
+use crate::common::{CapturedOutput, sandbox_or_skip};
 use serde_json::Value;
 
-fn lines(path: &std::path::Path) -> Vec<Value> {
+fn read_json_lines(path: &std::path::Path) -> Vec<Value> {
     let text = std::fs::read_to_string(path).unwrap();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Skips the test and returns `true` if the run failed with an error that mentions `feature`.
-fn lacks(said: &Said, piece: &str) -> bool {
-    let missing = said.status.code() == Some(255) && said.stderr.contains(piece);
+fn skip_if_unsupported(output: &CapturedOutput, feature: &str) -> bool {
+    let missing = output.status.code() == Some(255) && output.stderr.contains(feature);
     if missing {
-        crate::common::skip(&said.stderr);
+        crate::common::skip(&output.stderr);
     }
     missing
 }
 
 #[test]
 #[ignore = "needs iptables"]
-fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
+fn a_balancer_reaches_all_nodes_and_its_faults_take_effect_and_heal() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let said = squall.run(&[
+    let output = squall.run(&[
         "run",
         "--lb",
         "--faults",
@@ -37,24 +37,24 @@ fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
         "--seed",
         "3",
     ]);
-    if lacks(&said, "cannot set up NAT for the load balancer") {
+    if skip_if_unsupported(&output, "cannot set up NAT for the load balancer") {
         return;
     }
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
+    assert_eq!(output.status.code(), Some(0), "{}", output.text());
     assert!(
-        said.stdout.contains("behind a load balancer")
-            && said.stdout.contains("all took effect, all healed"),
+        output.stdout.contains("behind a load balancer")
+            && output.stdout.contains("all took effect, all healed"),
         "{}",
-        said.stdout
+        output.stdout
     );
 
-    let history = lines(&squall.latest().join("history.jsonl"));
-    let of_clients = history.iter().filter(|line| line["type"] == "invoke");
-    let during = of_clients.clone().filter(|line| line["node"] == "lb").count();
-    let direct = of_clients.filter(|line| line["node"] != "lb").count();
+    let history = read_json_lines(&squall.latest().join("history.jsonl"));
+    let invocations = history.iter().filter(|line| line["type"] == "invoke");
+    let via_balancer = invocations.clone().filter(|line| line["node"] == "lb").count();
+    let direct = invocations.filter(|line| line["node"] != "lb").count();
     assert!(
-        during > 500 && direct > 0,
-        "{during} by the balancer, {direct} final reads of the nodes themselves"
+        via_balancer > 500 && direct > 0,
+        "{via_balancer} by the balancer, {direct} final reads of the nodes themselves"
     );
     let faults: Vec<&Value> = history
         .iter()
@@ -67,16 +67,16 @@ fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
         ("probed", "lb-ports"),
         ("healed", "lb-ports"),
     ] {
-        let proofs =
+        let probes =
             history.iter().filter(|line| line["f"] == kind && line["value"]["stage"] == stage);
-        let proofs: Vec<&Value> = proofs.map(|line| &line["value"]["probe"]).collect();
+        let probes: Vec<&Value> = probes.map(|line| &line["value"]["probe"]).collect();
         assert!(
-            !proofs.is_empty() && proofs.iter().all(|proof| proof["ok"] == true),
+            !probes.is_empty() && probes.iter().all(|probe| probe["ok"] == true),
             "{kind} {stage}: {faults:?}"
         );
         assert!(
-            proofs.iter().all(|proof| !proof["balancer"]["seen"].as_array().unwrap().is_empty()),
-            "{proofs:?}"
+            probes.iter().all(|probe| !probe["balancer"]["seen"].as_array().unwrap().is_empty()),
+            "{probes:?}"
         );
     }
     // The balancer is round-robin, so every node must have coordinated a request.
@@ -92,7 +92,7 @@ fn clients_behind_a_balancer_reach_all_nodes_and_its_faults_bite_and_heal() {
 #[ignore = "nightly: needs iptables"]
 fn a_lost_rack_is_lost_for_clients_behind_a_balancer_too() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let said = squall.run(&[
+    let output = squall.run(&[
         "run",
         "--topology",
         "3x2",
@@ -104,36 +104,36 @@ fn a_lost_rack_is_lost_for_clients_behind_a_balancer_too() {
         "--seed",
         "4",
     ]);
-    if lacks(&said, "cannot set up NAT for the load balancer") {
+    if skip_if_unsupported(&output, "cannot set up NAT for the load balancer") {
         return;
     }
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
-    assert!(said.stdout.contains("all took effect, all healed"), "{}", said.stdout);
+    assert_eq!(output.status.code(), Some(0), "{}", output.text());
+    assert!(output.stdout.contains("all took effect, all healed"), "{}", output.stdout);
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn nodes_above_an_overlay_are_cut_off_by_cuts_below_it() {
+fn partitions_of_the_underlay_cut_off_nodes_on_an_overlay() {
     let Some(squall) = sandbox_or_skip() else { return };
     let args = "run --topology 3x1 --overlay vxlan --faults partition,rack-down --time 8s --seed 5";
-    let said = squall.run(&args.split(' ').collect::<Vec<_>>());
-    if lacks(&said, "VXLAN") {
+    let output = squall.run(&args.split(' ').collect::<Vec<_>>());
+    if skip_if_unsupported(&output, "VXLAN") {
         return;
     }
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
+    assert_eq!(output.status.code(), Some(0), "{}", output.text());
     assert!(
-        said.stdout.contains(", VXLAN") && said.stdout.contains("all took effect, all healed"),
+        output.stdout.contains(", VXLAN") && output.stdout.contains("all took effect, all healed"),
         "{}",
-        said.stdout
+        output.stdout
     );
     let command = std::fs::read_to_string(squall.latest().join("nodes/n2/command.txt")).unwrap();
     assert!(command.contains("--listen 100.64.0.2:"), "{command}");
 }
 
 #[test]
-fn what_does_not_go_together_is_refused_in_a_sentence() {
+fn incompatible_options_are_rejected_with_a_reason() {
     let Some(squall) = sandbox_or_skip() else { return };
-    for (args, words) in [
+    for (args, expected) in [
         ("--faults lb-flush", "add one with `--lb`"),
         ("--lb --network switch", "the load balancer needs kernel NAT"),
         ("--lb --pcap", "remove `pcap`"),
@@ -156,8 +156,8 @@ fn what_does_not_go_together_is_refused_in_a_sentence() {
         ("--topology 3x2 --cidr 100.64.0.0/16 --overlay vxlan", "choose another address range"),
     ] {
         let all: Vec<&str> = ["run"].into_iter().chain(args.split(' ')).collect();
-        let said = squall.run(&all);
-        assert_eq!(said.status.code(), Some(254), "{args}: {}", said.text());
-        assert!(said.stderr.contains(words), "{args}: {}", said.stderr);
+        let output = squall.run(&all);
+        assert_eq!(output.status.code(), Some(254), "{args}: {}", output.text());
+        assert!(output.stderr.contains(expected), "{args}: {}", output.stderr);
     }
 }

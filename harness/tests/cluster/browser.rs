@@ -6,8 +6,8 @@ mod report;
 
 use std::path::PathBuf;
 
-use crate::common::{Squall, exit_code, installed};
-use chromium::Browser;
+use crate::common::{Squall, check_installed, exit_code};
+use chromium::HeadlessChromium;
 use serde_json::{Value, json};
 
 const PAGE_BYTES_MAX: u64 = 1 << 20;
@@ -15,19 +15,19 @@ const PAGE_BYTES_MAX: u64 = 1 << 20;
 /// Window widths in pixels: a desktop screen and a narrow window.
 const WIDTHS: [u64; 2] = [1440, 800];
 
-const HOSTILE: &str = "k\"></script></style></svg><img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>'&\u{202e}\u{0}\u{1b}[31m\u{200b}\r\n";
+const HOSTILE_TEXT: &str = "k\"></script></style></svg><img src=x onerror=\"document.title='owned'\"><script>document.title='owned'</script>'&\u{202e}\u{0}\u{1b}[31m\u{200b}\r\n";
 
 /// Builds a history from rows of `(process, function, argument, invoked, returned, result)`, with
 /// times in milliseconds.
-fn history(key: &str, rows: &[(u64, &str, Value, u64, u64, Value)]) -> String {
+fn build_history(key: &str, rows: &[(u64, &str, Value, u64, u64, Value)]) -> String {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
-    for (process, f, argument, invoked, returned, seen) in rows {
+    for (process, f, argument, invoked, returned, result) in rows {
         let line = |time_ms: &u64, kind: &str, value: &Value| {
             json!({"time": time_ms * 1_000_000, "type": kind, "process": process, "f": f, "key": key, "value": value, "node": key})
                 .to_string()
         };
         events.push((*invoked, false, line(invoked, "invoke", argument)));
-        events.push((*returned, true, line(returned, "ok", seen)));
+        events.push((*returned, true, line(returned, "ok", result)));
     }
     events.sort();
     events.into_iter().map(|(.., line)| line + "\n").collect()
@@ -35,16 +35,17 @@ fn history(key: &str, rows: &[(u64, &str, Value, u64, u64, Value)]) -> String {
 
 /// Returns `(name, model, history)` for one violation per model, and for violations with hostile
 /// keys, values and node names.
-fn violations() -> Vec<(&'static str, &'static str, String)> {
+fn invalid_histories() -> Vec<(&'static str, &'static str, String)> {
     let null = || Value::Null;
-    let crowd = |n: u64| (100 + n, "enqueue", json!(1_000 + n), 11 + n, 60 + n, json!(1_000 + n));
+    let concurrent_enqueue =
+        |n: u64| (100 + n, "enqueue", json!(1_000 + n), 11 + n, 60 + n, json!(1_000 + n));
     let mut queue = vec![
         (1, "enqueue", json!(5), 0, 10, json!(5)),
         (2, "enqueue", json!(6), 20, 30, json!(6)),
         (3, "dequeue", null(), 40, 50, json!(6)),
         (4, "dequeue", null(), 60, 70, json!(5)),
     ];
-    queue.extend((0..30).map(crowd));
+    queue.extend((0..30).map(concurrent_enqueue));
     let set = [
         (1, "add", json!(5), 0, 10, json!(5)),
         (2, "read", null(), 20, 30, json!((6..2_000).collect::<Vec<u64>>())),
@@ -60,33 +61,36 @@ fn violations() -> Vec<(&'static str, &'static str, String)> {
         ]
     };
     let txn = |parts: Value| (1, "txn", parts.clone(), 0, 10, parts);
-    let half = json!([["r", HOSTILE, HOSTILE], ["r", "y", null]]);
+    let half = json!([["r", HOSTILE_TEXT, HOSTILE_TEXT], ["r", "y", null]]);
     let store = [
-        txn(json!([["w", HOSTILE, HOSTILE], ["w", "y", HOSTILE]])),
-        (2, "txn", json!([["r", HOSTILE, null], ["r", "y", null]]), 20, 30, half),
+        txn(json!([["w", HOSTILE_TEXT, HOSTILE_TEXT], ["w", "y", HOSTILE_TEXT]])),
+        (2, "txn", json!([["r", HOSTILE_TEXT, null], ["r", "y", null]]), 20, 30, half),
     ];
     vec![
-        ("register", "cas-register", history("k", &stale("17", "18"))),
-        ("queue", "queue", history("q", &queue)),
-        ("set", "set", history("s", &set)),
-        ("counter", "counter", history("c", &counter)),
-        ("mutex", "mutex", history("m", &lock)),
-        ("hostile register", "register", history(HOSTILE, &stale(HOSTILE, &format!("{HOSTILE}2")))),
+        ("register", "cas-register", build_history("k", &stale("17", "18"))),
+        ("queue", "queue", build_history("q", &queue)),
+        ("set", "set", build_history("s", &set)),
+        ("counter", "counter", build_history("c", &counter)),
+        ("mutex", "mutex", build_history("m", &lock)),
+        (
+            "hostile register",
+            "register",
+            build_history(HOSTILE_TEXT, &stale(HOSTILE_TEXT, &format!("{HOSTILE_TEXT}2"))),
+        ),
         (
             "hostile queue",
             "queue",
-            history(HOSTILE, &[(1, "dequeue", null(), 0, 5, json!(HOSTILE))]),
+            build_history(HOSTILE_TEXT, &[(1, "dequeue", null(), 0, 5, json!(HOSTILE_TEXT))]),
         ),
-        ("hostile store", "kv", history(HOSTILE, &store)),
+        ("hostile store", "kv", build_history(HOSTILE_TEXT, &store)),
     ]
 }
 
-fn page_of(squall: &Squall, name: &str, model: &str, lines: &str) -> PathBuf {
-    let path =
-        |extension: &str| squall.folder().join(format!("{name}.{extension}").replace(' ', "-"));
+fn render_witness_page(squall: &Squall, name: &str, model: &str, lines: &str) -> PathBuf {
+    let path = |extension: &str| squall.dir().join(format!("{name}.{extension}").replace(' ', "-"));
     std::fs::write(path("jsonl"), lines).expect("the history can be saved");
     let text = |path: PathBuf| path.display().to_string();
-    let said = squall.run(&[
+    let output = squall.run(&[
         "check",
         &text(path("jsonl")),
         "--model",
@@ -94,41 +98,42 @@ fn page_of(squall: &Squall, name: &str, model: &str, lines: &str) -> PathBuf {
         "--picture",
         &text(path("html")),
     ]);
-    assert_eq!(exit_code(&said), 1, "{name}: {}", said.text());
+    assert_eq!(exit_code(&output), 1, "{name}: {}", output.text());
     path("html")
 }
 
 #[test]
 #[ignore = "needs Chromium"]
 fn the_page_of_a_violation_loads_fits_and_runs_nothing() {
-    if !installed("chromium", "chromium") {
+    if !check_installed("chromium", "chromium") {
         return;
     }
     let squall = Squall::new();
-    let mut browser = Browser::start(squall.folder());
+    let mut browser = HeadlessChromium::start(squall.dir());
     // To save screenshots: `SQUALL_SCREENSHOTS=DIR cargo test -p squall --test cluster browser`.
-    let shots = std::env::var_os("SQUALL_SCREENSHOTS").map(PathBuf::from);
-    for (name, model, lines) in violations() {
-        let page = page_of(&squall, name, model, &lines);
+    let screenshot_dir = std::env::var_os("SQUALL_SCREENSHOTS").map(PathBuf::from);
+    for (name, model, lines) in invalid_histories() {
+        let page = render_witness_page(&squall, name, model, &lines);
         let bytes = std::fs::metadata(&page).expect("the page is there").len();
         assert!(bytes < PAGE_BYTES_MAX, "{name}: {bytes} bytes");
         for (width, scheme) in
             WIDTHS.into_iter().flat_map(|width| ["light", "dark"].map(|scheme| (width, scheme)))
         {
             browser.load(&page, width, scheme);
-            let title = browser.ask("document.title");
+            let title = browser.evaluate("document.title");
             assert!(
                 title.as_str().is_some_and(|title| title.contains("is not ")),
                 "{name}: {title}"
             );
-            let wide = browser
-                .ask("document.documentElement.scrollWidth - document.documentElement.clientWidth");
+            let wide = browser.evaluate(
+                "document.documentElement.scrollWidth - document.documentElement.clientWidth",
+            );
             assert_eq!(wide, 0, "{name} at {width} px is too wide");
-            let inert = browser.ask(
+            let inert = browser.evaluate(
                 "document.querySelectorAll('img, script, iframe, object, a, foreignObject').length",
             );
             assert_eq!(inert, 0, "{name}: text became an element");
-            let text = browser.ask("document.body.innerText");
+            let text = browser.evaluate("document.body.innerText");
             let text = text.as_str().expect("a page has text");
             assert!(!text.contains(['\u{202e}', '\u{200b}', '\u{1b}', '\u{0}']), "{name}: {text}");
             if name.starts_with("hostile") {
@@ -137,17 +142,17 @@ fn the_page_of_a_violation_loads_fits_and_runs_nothing() {
                     "{name}: hostile text is shown as text: {text}"
                 );
             }
-            let background = browser.ask("getComputedStyle(document.body).backgroundColor");
+            let background = browser.evaluate("getComputedStyle(document.body).backgroundColor");
             let is_dark = background
                 .as_str()
                 .is_some_and(|color| color.starts_with("rgb(1") || color.starts_with("rgb(2,"));
             assert_eq!(is_dark, scheme == "dark", "{name}: {background}");
-            if let Some(folder) = &shots {
-                browser.photograph(
-                    &folder.join(format!("{name}-{width}-{scheme}.png").replace(' ', "-")),
+            if let Some(dir) = &screenshot_dir {
+                browser.save_screenshot(
+                    &dir.join(format!("{name}-{width}-{scheme}.png").replace(' ', "-")),
                 );
             }
         }
     }
-    assert_eq!(browser.complaints, Vec::<String>::new(), "the console is empty");
+    assert_eq!(browser.console_messages, Vec::<String>::new(), "the console is empty");
 }

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::common::{
-    LIGHT, Squall, exit_code, finish, missing, sandbox_alone_or_skip, sandbox_or_skip,
+    LIGHT_LOAD, Squall, exclusive_sandbox_or_skip, exit_code, report_missing_package,
+    sandbox_or_skip, wait_for_output,
 };
 use serde_json::{Value, json};
 
 /// Returns the `value` of every line with this `f` in the latest run's history.
-fn values(squall: &Squall, f: &str) -> Vec<Value> {
+fn event_values(squall: &Squall, f: &str) -> Vec<Value> {
     let history =
         fs::read_to_string(squall.latest().join("history.jsonl")).expect("the run left a history");
     let lines = history
@@ -24,13 +25,13 @@ fn values(squall: &Squall, f: &str) -> Vec<Value> {
 }
 
 /// Returns the clock probe results of all faults at `stage`.
-fn seen(squall: &Squall, stage: &str) -> Vec<Value> {
-    let stages = values(squall, "clock").into_iter().filter(|value| value["stage"] == stage);
+fn clock_probes(squall: &Squall, stage: &str) -> Vec<Value> {
+    let stages = event_values(squall, "clock").into_iter().filter(|value| value["stage"] == stage);
     stages.map(|value| value["probe"]["clock"].clone()).collect()
 }
 
 /// Returns the host's wall clock minus its monotonic clock, which changes if the time is set.
-fn host_clock_ns() -> i64 {
+fn host_clock_offset_ns() -> i64 {
     let ns = |clock| {
         let now = rustix::time::clock_gettime(clock);
         now.tv_sec * 1_000_000_000 + now.tv_nsec
@@ -40,19 +41,19 @@ fn host_clock_ns() -> i64 {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn stores_that_ask_no_clock_are_valid_while_clocks_are_wrong_and_the_hosts_is_right() {
+fn clock_faults_affect_neither_clock_free_stores_nor_the_host() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let host_ns = host_clock_ns();
+    let host_ns = host_clock_offset_ns();
     for system in ["quorum", "raft"] {
         let run = squall.run(&["run", system, "--faults", "clock", "--seed", "7", "--time", "8s"]);
         assert_eq!(exit_code(&run), 0, "{}", run.text());
         assert!(!run.stdout.contains("clock faults"), "{}", run.stdout);
-        let (bitten, healed) = (seen(&squall, "probed"), seen(&squall, "healed"));
-        assert!(bitten.len() >= 3 && healed.len() == bitten.len(), "{bitten:?} {healed:?}");
-        for proof in bitten.iter().chain(&healed) {
-            assert_eq!((&proof["ok"], &proof["by"]), (&json!(true), &json!("node")), "{proof}");
+        let (probed, healed) = (clock_probes(&squall, "probed"), clock_probes(&squall, "healed"));
+        assert!(probed.len() >= 3 && healed.len() == probed.len(), "{probed:?} {healed:?}");
+        for probe in probed.iter().chain(&healed) {
+            assert_eq!((&probe["ok"], &probe["by"]), (&json!(true), &json!("node")), "{probe}");
         }
-        let watches = values(&squall, "clock-watch");
+        let watches = event_values(&squall, "clock-watch");
         let mut offsets: Vec<u64> =
             watches.iter().filter_map(|watch| watch["monotonic_offset_s"].as_u64()).collect();
         assert!(
@@ -66,13 +67,13 @@ fn stores_that_ask_no_clock_are_valid_while_clocks_are_wrong_and_the_hosts_is_ri
             "each node's monotonic clock began at a time of its own: {offsets:?}"
         );
     }
-    let moved_ms = (host_clock_ns() - host_ns).abs() / 1_000_000;
+    let moved_ms = (host_clock_offset_ns() - host_ns).abs() / 1_000_000;
     assert!(moved_ms < 100, "the host's own clock was moved by {moved_ms} ms");
 }
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their_model() {
+fn wall_clock_versions_are_invalid_under_a_fault_they_do_not_tolerate() {
     let Some(squall) = sandbox_or_skip() else { return };
     let setting = ["quorum", "--versions", "wall-clock", "--seed", "7"];
     let run =
@@ -107,59 +108,64 @@ fn versions_that_are_made_of_the_wall_clock_are_invalid_by_a_fault_outside_their
 }
 
 /// Writes a plan and returns its path. `schedule` receives the fault phase's start time in ms.
-fn plan(squall: &Squall, system: &str, time: &str, schedule: impl FnOnce(u64) -> Value) -> PathBuf {
-    let words = ["plan", system, "--faults", "clock", "--seed", "1", "--time", time];
-    let text = squall.run(&[&words[..], &LIGHT].concat()).stdout;
+fn write_plan(
+    squall: &Squall,
+    system: &str,
+    time: &str,
+    schedule: impl FnOnce(u64) -> Value,
+) -> PathBuf {
+    let args = ["plan", system, "--faults", "clock", "--seed", "1", "--time", time];
+    let text = squall.run(&[&args[..], &LIGHT_LOAD].concat()).stdout;
     let mut plan: Value = serde_json::from_str(&text).expect("a plan is JSON");
     plan["schedule"] = schedule(plan["timing"]["warm_up_ms"].as_u64().expect("a plan has times"));
-    let path = squall.folder().join("plan.json");
+    let path = squall.dir().join("plan.json");
     fs::write(&path, plan.to_string()).expect("a plan");
     path
 }
 
-fn jump(node: &str, offset_ms: i64) -> Value {
+fn clock_jump(node: &str, offset_ms: i64) -> Value {
     json!({"clock": {"target": {"node": node}, "shape": {"jump": {"offset_ms": offset_ms}}}})
 }
 
 #[test]
 fn a_node_that_is_killed_comes_back_with_its_clock_as_wrong_as_it_was() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let path = plan(&squall, "quorum", "14s", |start_ms| {
+    let path = write_plan(&squall, "quorum", "14s", |start_ms| {
         json!([
-            {"id": 0, "at_ms": start_ms, "for_ms": 9_000, "fault": jump("n1", 3_600_000)},
+            {"id": 0, "at_ms": start_ms, "for_ms": 9_000, "fault": clock_jump("n1", 3_600_000)},
             // The kill comes after the node has reported the jump.
             {"id": 1, "at_ms": start_ms + 1_500, "for_ms": 300, "fault": {"kill": {"target": {"node": "n1"}}}},
             // Starts seconds after the restart and ends well before the first jump, even if
             // delayed.
-            {"id": 2, "at_ms": start_ms + 5_500, "for_ms": 700, "fault": jump("n1", 1_000)},
+            {"id": 2, "at_ms": start_ms + 5_500, "for_ms": 700, "fault": clock_jump("n1", 1_000)},
         ])
     });
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let off_s =
-        |proof: &Value| (proof["off_us"].as_f64().expect("a proof says how far off") / 1e6).round();
-    let (bitten, healed) = (seen(&squall, "probed"), seen(&squall, "healed"));
-    assert_eq!(bitten.iter().map(off_s).collect::<Vec<_>>(), [3_600.0, 3_601.0], "{bitten:?}");
+        |probe: &Value| (probe["off_us"].as_f64().expect("a proof says how far off") / 1e6).round();
+    let (probed, healed) = (clock_probes(&squall, "probed"), clock_probes(&squall, "healed"));
+    assert_eq!(probed.iter().map(off_s).collect::<Vec<_>>(), [3_600.0, 3_601.0], "{probed:?}");
     assert_eq!(healed.iter().map(off_s).collect::<Vec<_>>(), [3_600.0, 0.0], "{healed:?}");
     assert!(
-        bitten.iter().chain(&healed).all(|proof| proof["by"] == "node"),
-        "{bitten:?} {healed:?}"
+        probed.iter().chain(&healed).all(|probe| probe["by"] == "node"),
+        "{probed:?} {healed:?}"
     );
 }
 
 /// Writes an `etcd` wrapper script that runs `prelude` and then the real etcd. Returns the script's
 /// directory, or `None` if etcd is not installed.
-fn wrapped_etcd(squall: &Squall, before: &str) -> Option<PathBuf> {
+fn write_etcd_wrapper(squall: &Squall, prelude: &str) -> Option<PathBuf> {
     let etcd = Path::new("/usr/bin/etcd");
     if !etcd.exists() {
-        missing("etcd-server");
+        report_missing_package("etcd-server");
         return None;
     }
-    let bin = squall.folder().join("bin");
+    let bin = squall.dir().join("bin");
     fs::create_dir_all(&bin).expect("a folder");
     let script = bin.join("etcd");
     let text = format!(
-        "#!/bin/sh\n[ \"$1\" = --version ] && exec {0} --version\n{before}\nexec {0} \"$@\"\n",
+        "#!/bin/sh\n[ \"$1\" = --version ] && exec {0} --version\n{prelude}\nexec {0} \"$@\"\n",
         etcd.display()
     );
     fs::write(&script, text).expect("a script");
@@ -169,43 +175,48 @@ fn wrapped_etcd(squall: &Squall, before: &str) -> Option<PathBuf> {
 
 /// Runs etcd with two clock jumps: 1 h, which shows at one-second resolution, and 1 ms, which does
 /// not.
-fn run_etcd(squall: &Squall, bin: &Path) -> crate::common::Said {
-    let plan = plan(squall, "etcd", "8s", |start_ms| {
+fn run_etcd(squall: &Squall, bin: &Path) -> crate::common::CapturedOutput {
+    let plan = write_plan(squall, "etcd", "8s", |start_ms| {
         json!([
-            {"id": 0, "at_ms": start_ms, "for_ms": 2_000, "fault": jump("n2", 3_600_000)},
-            {"id": 1, "at_ms": start_ms + 500, "for_ms": 2_000, "fault": jump("n1", 1)},
+            {"id": 0, "at_ms": start_ms, "for_ms": 2_000, "fault": clock_jump("n2", 3_600_000)},
+            {"id": 1, "at_ms": start_ms + 500, "for_ms": 2_000, "fault": clock_jump("n1", 1)},
         ])
     });
-    let search = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    finish(squall.spawn_with(&["run", "--plan", &plan.display().to_string()], &[("PATH", &search)]))
+    let search_path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
+    wait_for_output(
+        squall.spawn_with_env(
+            &["run", "--plan", &plan.display().to_string()],
+            &[("PATH", &search_path)],
+        ),
+    )
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_static_go_database_behind_a_script_tells_of_its_wrong_clock_itself() {
+fn a_static_go_database_behind_a_script_reports_its_shifted_clock() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let Some(bin) = wrapped_etcd(&squall, "/bin/true") else { return };
+    let Some(bin) = write_etcd_wrapper(&squall, "/bin/true") else { return };
     let run = run_etcd(&squall, &bin);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
-    let bitten = seen(&squall, "probed");
-    let by: Vec<&Value> = bitten.iter().map(|proof| &proof["by"]).collect();
-    assert_eq!(by, ["node", "proxy"], "{bitten:?}");
-    assert!(bitten.iter().all(|proof| proof["ok"] == true), "{bitten:?}");
+    let probed = clock_probes(&squall, "probed");
+    let by: Vec<&Value> = probed.iter().map(|probe| &probe["by"]).collect();
+    assert_eq!(by, ["node", "proxy"], "{probed:?}");
+    assert!(probed.iter().all(|probe| probe["ok"] == true), "{probed:?}");
     assert!(run.stdout.contains("fault 1 (clock): verified indirectly"), "{}", run.stdout);
     // One-second resolution cannot confirm that a clock is correct again.
-    let healed = seen(&squall, "healed");
-    assert!(healed.iter().all(|proof| proof["ok"] == true && proof["by"] == "proxy"), "{healed:?}");
+    let healed = clock_probes(&squall, "healed");
+    assert!(healed.iter().all(|probe| probe["ok"] == true && probe["by"] == "proxy"), "{healed:?}");
 }
 
 #[test]
 #[ignore = "needs etcd and Perl"]
-fn a_node_that_reads_the_clock_past_the_vdso_is_named_and_a_proxy_does_not_speak_for_it() {
+fn a_node_that_bypasses_the_vdso_is_reported_and_makes_the_run_vacuous() {
     let Some(squall) = sandbox_or_skip() else { return };
     if !Path::new("/usr/bin/perl").exists() {
-        return missing("perl");
+        return report_missing_package("perl");
     }
-    let past = "perl -e '$t = \"\\0\" x 16; for (;;) { syscall(228, 0, $t); select(undef, undef, undef, 0.005) }' &";
-    let Some(bin) = wrapped_etcd(&squall, past) else { return };
+    let direct_syscalls = "perl -e '$t = \"\\0\" x 16; for (;;) { syscall(228, 0, $t); select(undef, undef, undef, 0.005) }' &";
+    let Some(bin) = write_etcd_wrapper(&squall, direct_syscalls) else { return };
     let run = run_etcd(&squall, &bin);
     assert!(
         run.stdout.contains(
@@ -225,8 +236,8 @@ fn a_node_that_reads_the_clock_past_the_vdso_is_named_and_a_proxy_does_not_speak
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_killed_controller_leaves_nothing_of_its_clocks_behind() {
-    let Some(squall) = sandbox_alone_or_skip() else { return };
-    let before = crate::common::host();
+    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let before = crate::common::host_resources();
     for delay_ms in [150, 400, 2_500] {
         let mut child = squall.spawn(&["run", "--faults", "clock", "--seed", "1", "--time", "6s"]);
         std::thread::sleep(Duration::from_millis(delay_ms));
@@ -234,5 +245,5 @@ fn a_killed_controller_leaves_nothing_of_its_clocks_behind() {
         child.wait().expect("the controller can be reaped");
         squall.wait_for("the end of all processes", || squall.processes().is_empty());
     }
-    assert_eq!(crate::common::host(), before);
+    assert_eq!(crate::common::host_resources(), before);
 }

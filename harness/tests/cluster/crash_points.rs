@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Said, disks_or_skip, exit_code, require_python};
+use crate::common::{CapturedOutput, disks_or_skip, exit_code, require_python};
 
 /// A single-node store that rewrites its data on every write, `in-place` or `safely` by a rename.
 const STORE: &str = r#"
@@ -43,35 +43,35 @@ http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 "#;
 
-fn run(how: &str, disclaims: &str) -> Option<Said> {
+fn run_crash_points(write_mode: &str, disclaims: &str) -> Option<CapturedOutput> {
     let squall = disks_or_skip()?;
     require_python();
-    let file = squall.folder().join("squall.toml");
+    let file = squall.dir().join("squall.toml");
     let text = format!(
-        "port = 8080\nrun = \"python3 $FILES/store.py $IP {how}\"\ndisclaims = [{disclaims}]\n\n\
+        "port = 8080\nrun = \"python3 $FILES/store.py $IP {write_mode}\"\ndisclaims = [{disclaims}]\n\n\
          [http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
     );
     fs::write(&file, text).expect("a cluster file");
-    fs::write(squall.folder().join("store.py"), STORE).expect("a store");
+    fs::write(squall.dir().join("store.py"), STORE).expect("a store");
     let options = "--faults crash-points --nodes 1 --rate 200 --clients 4 --time 20s --seed 3";
     let file = file.display().to_string();
-    let words: Vec<&str> = ["run", &file].into_iter().chain(options.split(' ')).collect();
-    Some(squall.run(&words))
+    let args: Vec<&str> = ["run", &file].into_iter().chain(options.split(' ')).collect();
+    Some(squall.run(&args))
 }
 
 /// The file is empty between `open` and `write`, which a crash at a sync cannot reveal.
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_kill_before_a_write_finds_a_file_that_is_rewritten_in_place() {
-    let Some(run) = run("in-place", r#""power""#) else { return };
+    let Some(run) = run_crash_points("in-place", r#""power""#) else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(run.stdout.contains("write of data"), "{}", run.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_store_that_renames_survives_crashes_at_all_its_points() {
-    let Some(run) = run("safely", "") else { return };
+fn a_store_that_renames_survives_every_crash_point() {
+    let Some(run) = run_crash_points("safely", "") else { return };
     assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
     assert!(run.stdout.contains("rename to data"), "{}", run.text());
 }

@@ -9,15 +9,16 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 /// Returns the disk probes' messages for `kind` at `stage`, and asserts that all probes succeeded.
-fn said(squall: &Squall, kind: &str, stage: &str) -> Vec<String> {
+fn disk_probe_messages(squall: &Squall, kind: &str, stage: &str) -> Vec<String> {
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let events = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let stages: Vec<Value> =
         events.filter(|event| event["f"] == kind && event["value"]["stage"] == stage).collect();
     assert!(!stages.is_empty(), "{kind} was never {stage}");
     assert!(stages.iter().all(|event| event["value"]["probe"]["ok"] == true), "{stages:?}");
-    let said = stages.iter().filter_map(|event| event["value"]["probe"]["disk"]["said"].as_str());
-    said.map(str::to_owned).collect()
+    let messages =
+        stages.iter().filter_map(|event| event["value"]["probe"]["disk"]["said"].as_str());
+    messages.map(str::to_owned).collect()
 }
 
 #[test]
@@ -28,13 +29,13 @@ fn what_was_acknowledged_survives_power_failures_and_torn_writes() {
         let run =
             squall.run(&["run", system, "--time", "9s", "--faults", "power,torn", "--seed", "2"]);
         assert_eq!(exit_code(&run), 0, "{}", run.text());
-        for text in said(&squall, "power", "probed") {
+        for text in disk_probe_messages(&squall, "power", "probed") {
             assert_eq!(text, "synced bytes are intact, unsynced bytes are lost");
         }
-        for text in said(&squall, "torn", "probed") {
+        for text in disk_probe_messages(&squall, "torn", "probed") {
             assert!(text.starts_with("synced bytes are intact"), "{text}");
         }
-        said(&squall, "power", "healed");
+        disk_probe_messages(&squall, "power", "healed");
         let resolved: Value = serde_json::from_str(
             &fs::read_to_string(squall.latest().join("resolved.json")).expect("it is written"),
         )
@@ -47,7 +48,7 @@ fn what_was_acknowledged_survives_power_failures_and_torn_writes() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn a_node_that_its_disk_fails_may_end_and_is_started_again() {
+fn a_node_may_exit_on_a_disk_error_and_is_restarted() {
     let Some(squall) = disks_or_skip() else { return };
     let run = squall.run(&[
         "run",
@@ -61,15 +62,28 @@ fn a_node_that_its_disk_fails_may_end_and_is_started_again() {
     ]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(
-        said(&squall, "fsync", "probed")
+        disk_probe_messages(&squall, "fsync", "probed")
             .iter()
             .all(|text| text.contains("fsync fails (") && text.contains("fsync works"))
     );
-    assert!(said(&squall, "eio", "probed").iter().all(|text| text.contains("fails (")));
-    assert!(said(&squall, "enospc", "probed").iter().all(|text| text.contains("append fails (")));
-    assert!(said(&squall, "slow-disk", "probed").iter().all(|text| text.contains("a write took")));
+    assert!(
+        disk_probe_messages(&squall, "eio", "probed").iter().all(|text| text.contains("fails ("))
+    );
+    assert!(
+        disk_probe_messages(&squall, "enospc", "probed")
+            .iter()
+            .all(|text| text.contains("append fails ("))
+    );
+    assert!(
+        disk_probe_messages(&squall, "slow-disk", "probed")
+            .iter()
+            .all(|text| text.contains("a write took"))
+    );
     for kind in ["fsync", "eio", "enospc", "slow-disk"] {
-        assert!(said(&squall, kind, "healed").iter().all(|text| !text.contains("fails")), "{kind}");
+        assert!(
+            disk_probe_messages(&squall, kind, "healed").iter().all(|text| !text.contains("fails")),
+            "{kind}"
+        );
     }
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let ended = history
@@ -87,7 +101,7 @@ fn a_disk_that_lies_about_fsync_is_found_out() {
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(run.stdout.contains("INVALID"), "{}", run.text());
     assert!(
-        said(&squall, "lying-fsync", "probed")
+        disk_probe_messages(&squall, "lying-fsync", "probed")
             .iter()
             .all(|text| text.ends_with("synced bytes are not durable"))
     );
@@ -95,35 +109,38 @@ fn a_disk_that_lies_about_fsync_is_found_out() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn a_disk_without_room_or_rights_or_speed_is_proved_and_survived() {
+fn full_read_only_and_throttled_disks_are_confirmed_and_survived() {
     let Some(squall) = disks_or_skip() else { return };
     let faults = "disk-full,read-only,disk-rate";
     let run = squall.run(&["run", "raft", "--time", "12s", "--faults", faults, "--seed", "6"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
-    let refused = |kind: &str, number: i32| {
-        let why = std::io::Error::from_raw_os_error(number).to_string();
-        let why = why.split(" (").next().expect("a reason").to_owned();
-        for text in said(&squall, kind, "probed") {
+    let assert_writes_fail = |kind: &str, errno: i32| {
+        let reason = std::io::Error::from_raw_os_error(errno).to_string();
+        let reason = reason.split(" (").next().expect("a reason").to_owned();
+        for text in disk_probe_messages(&squall, kind, "probed") {
             for operation in ["overwrite", "append", "create"] {
-                assert!(text.contains(&format!("{operation} fails ({why}")), "{kind}: {text}");
+                assert!(text.contains(&format!("{operation} fails ({reason}")), "{kind}: {text}");
             }
             assert!(text.contains("read works"), "{kind}: {text}");
         }
     };
-    refused("disk-full", libc::ENOSPC);
-    refused("read-only", libc::EROFS);
+    assert_writes_fail("disk-full", libc::ENOSPC);
+    assert_writes_fail("read-only", libc::EROFS);
     assert!(
-        said(&squall, "disk-rate", "probed")
+        disk_probe_messages(&squall, "disk-rate", "probed")
             .iter()
             .all(|text| text.contains("a write of") && text.contains(" took "))
     );
     for kind in faults.split(',') {
-        assert!(said(&squall, kind, "healed").iter().all(|text| !text.contains("fails")), "{kind}");
+        assert!(
+            disk_probe_messages(&squall, kind, "healed").iter().all(|text| !text.contains("fails")),
+            "{kind}"
+        );
     }
 }
 
 /// Runs Raft with one fault on n2's disk, and returns the events of n2 exiting by itself.
-fn damage(squall: &Squall, fault: &Value) -> Vec<Value> {
+fn run_with_disk_fault(squall: &Squall, fault: &Value) -> Vec<Value> {
     let plan = squall.run(&["plan", "raft", "--faults", "none", "--seed", "8", "--time", "9s"]);
     let mut plan: Value = serde_json::from_str(&plan.stdout).expect("a plan");
     // A snapshot would replace the damaged log by a new one.
@@ -132,7 +149,7 @@ fn damage(squall: &Squall, fault: &Value) -> Vec<Value> {
     plan["requested"] = serde_json::json!([kind]);
     plan["schedule"] =
         serde_json::json!([{"id": 0, "at_ms": 2_000, "for_ms": 1_500, "fault": fault}]);
-    let path = squall.folder().join("plan.json");
+    let path = squall.dir().join("plan.json");
     fs::write(&path, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -148,16 +165,16 @@ fn damage(squall: &Squall, fault: &Value) -> Vec<Value> {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_rotten_log_is_refused_and_never_served() {
+fn a_log_with_bit_rot_is_rejected_and_never_served() {
     let Some(squall) = disks_or_skip() else { return };
     let target = serde_json::json!({"node": "n2"});
     let rot =
         serde_json::json!({"bit-rot": {"target": target, "flips": 40, "seed": 1, "file": "wal"}});
-    let exits = damage(&squall, &rot);
+    let exits = run_with_disk_fault(&squall, &rot);
     assert!(!exits.is_empty() && exits.iter().all(|exit| exit["expected"] == true), "{exits:?}");
     let log = fs::read_to_string(squall.latest().join("nodes/n2/log.txt")).unwrap_or_default();
     assert!(log.contains("is damaged at byte"), "{log}");
-    let text = said(&squall, "bit-rot", "probed").remove(0);
+    let text = disk_probe_messages(&squall, "bit-rot", "probed").remove(0);
     assert!(
         text.ends_with("; flipped bits: 1 read back from the probe file, 40 in the node's data"),
         "{text}"
@@ -166,15 +183,15 @@ fn a_rotten_log_is_refused_and_never_served() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_log_whose_writes_went_elsewhere_is_refused() {
+fn a_log_with_misdirected_writes_is_rejected() {
     let Some(squall) = disks_or_skip() else { return };
     let target = serde_json::json!({"node": "n2"});
-    let exits = damage(
+    let exits = run_with_disk_fault(
         &squall,
         &serde_json::json!({"misdirected-write": {"target": target, "every": 5, "seed": 2}}),
     );
     assert!(!exits.is_empty() && exits.iter().all(|exit| exit["expected"] == true), "{exits:?}");
-    let text = said(&squall, "misdirected-write", "probed").remove(0);
+    let text = disk_probe_messages(&squall, "misdirected-write", "probed").remove(0);
     assert!(text.ends_with("a test write landed at a wrong offset"), "{text}");
 }
 

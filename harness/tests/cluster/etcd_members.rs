@@ -2,20 +2,21 @@
 //! confirm both changes.
 
 use crate::common::{
-    Squall, exit_code, final_readers, installed, play, said, sandbox_or_skip, stage,
+    Squall, check_installed, exit_code, final_readers, find_stage, probe_messages, run_schedule,
+    sandbox_or_skip,
 };
 use serde_json::{Value, json};
 
 /// Runs `schedule` on three members and two spares, and asserts that the run is valid. Returns the
 /// fault stages, or `None` if the test must be skipped.
-fn run_with(schedule: &[Value]) -> Option<(Squall, Vec<Value>)> {
+fn run_etcd_schedule(schedule: &[Value]) -> Option<(Squall, Vec<Value>)> {
     let squall = sandbox_or_skip()?;
-    if !installed("etcd", "etcd-server") {
+    if !check_installed("etcd", "etcd-server") {
         return None;
     }
-    let stages = play(&squall, "etcd", &["--spares", "2", "--time", "10s"], schedule);
-    let judged = squall.run(&["check", &squall.latest().display().to_string()]);
-    assert_eq!(exit_code(&judged), 0, "{}", judged.text());
+    let stages = run_schedule(&squall, "etcd", &["--spares", "2", "--time", "10s"], schedule);
+    let checked = squall.run(&["check", &squall.latest().display().to_string()]);
+    assert_eq!(exit_code(&checked), 0, "{}", checked.text());
     assert_eq!(
         final_readers(&squall),
         ["n1", "n2", "n3"],
@@ -24,16 +25,16 @@ fn run_with(schedule: &[Value]) -> Option<(Squall, Vec<Value>)> {
     Some((squall, stages))
 }
 
-fn fault(id: u64, at_ms: u64, fault: Value) -> Value {
+fn injection(id: u64, at_ms: u64, fault: Value) -> Value {
     json!({"id": id, "at_ms": at_ms, "for_ms": 1_500, "fault": fault})
 }
 
-fn state(stages: &[Value], id: u64) -> Value {
-    stage(stages, id, "applied")["resolved"]["resolved"]["state"].clone()
+fn applied_state(stages: &[Value], id: u64) -> Value {
+    find_stage(stages, id, "applied")["resolved"]["resolved"]["state"].clone()
 }
 
 /// Returns, for each exit of `node` during the run, whether it was expected.
-fn ends(squall: &Squall, node: &str) -> Vec<bool> {
+fn exits_expected(squall: &Squall, node: &str) -> Vec<bool> {
     let history =
         std::fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let events = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -44,116 +45,127 @@ fn ends(squall: &Squall, node: &str) -> Vec<bool> {
 }
 
 /// Returns the names of the data directories of the incarnations that `node` started empty.
-fn lives(squall: &Squall, node: &str) -> Vec<String> {
+fn incarnation_dirs(squall: &Squall, node: &str) -> Vec<String> {
     let data = squall.latest().join("nodes").join(node).join("data");
     let names = std::fs::read_dir(data).expect("a data folder").flatten();
-    let mut lives: Vec<String> = names
+    let mut dirs: Vec<String> = names
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
         .filter(|name| name.starts_with("life-"))
         .collect();
-    lives.sort();
-    lives
+    dirs.sort();
+    dirs
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_member_that_is_taken_out_ends_and_comes_back_as_a_new_one() {
+fn a_removed_member_exits_and_rejoins_as_a_new_member() {
     let membership = json!({"membership": {"target": {"node": "n2"}}});
-    let Some((squall, stages)) = run_with(&[fault(0, 1_500, membership)]) else {
+    let Some((squall, stages)) = run_etcd_schedule(&[injection(0, 1_500, membership)]) else {
         return;
     };
-    assert_eq!(state(&stages, 0), json!({"removed": ["n2"]}));
-    let out = said(&stages, 0, "probed");
+    assert_eq!(applied_state(&stages, 0), json!({"removed": ["n2"]}));
+    let probed = probe_messages(&stages, 0, "probed");
     let removed = "reports the requested membership; n2 was removed from the cluster, and its \
                    process ended with";
-    assert!(out.contains(removed), "{out}");
-    let back = said(&stages, 0, "healed");
+    assert!(probed.contains(removed), "{probed}");
+    let healed = probe_messages(&stages, 0, "healed");
     assert!(
-        back.contains("n2 rejoined as a new member without data, and is now a voter and serves"),
-        "{back}"
+        healed.contains("n2 rejoined as a new member without data, and is now a voter and serves"),
+        "{healed}"
     );
     assert!(
-        ends(&squall, "n2").iter().all(|expected| *expected),
+        exits_expected(&squall, "n2").iter().all(|expected| *expected),
         "that it ended is no finding against it"
     );
-    assert!(!lives(&squall, "n2").is_empty() && lives(&squall, "n1").is_empty());
+    assert!(
+        !incarnation_dirs(&squall, "n2").is_empty() && incarnation_dirs(&squall, "n1").is_empty()
+    );
 }
 
 #[test]
 #[ignore = "nightly: needs etcd"]
-fn a_leader_that_is_taken_out_is_followed_by_another_one() {
+fn a_removed_leader_is_succeeded_by_another_member() {
     let membership = json!({"membership": {"target": "leader"}});
-    let Some((squall, stages)) = run_with(&[fault(0, 1_500, membership)]) else {
+    let Some((squall, stages)) = run_etcd_schedule(&[injection(0, 1_500, membership)]) else {
         return;
     };
-    let applied = stage(&stages, 0, "applied");
-    let led =
+    let applied = find_stage(&stages, 0, "applied");
+    let leader =
         applied["resolved"]["resolved"]["nodes"][0].as_str().expect("the leader of that moment");
-    let out = said(&stages, 0, "probed");
+    let probed = probe_messages(&stages, 0, "probed");
     assert!(
-        !out.contains(&format!("{led} reports the requested membership")),
-        "whoever is left says so: {out}"
+        !probed.contains(&format!("{leader} reports the requested membership")),
+        "whoever is left says so: {probed}"
     );
     assert!(
-        said(&stages, 0, "healed")
-            .contains(&format!("{led} rejoined as a new member without data"))
+        probe_messages(&stages, 0, "healed")
+            .contains(&format!("{leader} rejoined as a new member without data"))
     );
-    assert!(!lives(&squall, led).is_empty());
+    assert!(!incarnation_dirs(&squall, leader).is_empty());
 }
 
 #[test]
 #[ignore = "nightly: needs etcd"]
 fn a_cluster_shrinks_to_one_member_and_grows_back() {
     let shrink = json!({"shrink": {"order": ["n3", "n1", "n2"], "to": 1}});
-    let Some((squall, stages)) = run_with(&[fault(0, 1_500, shrink)]) else {
+    let Some((squall, stages)) = run_etcd_schedule(&[injection(0, 1_500, shrink)]) else {
         return;
     };
-    assert_eq!(state(&stages, 0), json!({"removed": ["n1", "n2"]}));
-    let out = said(&stages, 0, "probed");
+    assert_eq!(applied_state(&stages, 0), json!({"removed": ["n1", "n2"]}));
+    let probed = probe_messages(&stages, 0, "probed");
     assert!(
-        out.contains("n3 reports the requested membership")
-            && out.contains("n1 was removed")
-            && out.contains("n2 was removed"),
-        "{out}"
+        probed.contains("n3 reports the requested membership")
+            && probed.contains("n1 was removed")
+            && probed.contains("n2 was removed"),
+        "{probed}"
     );
-    let back = said(&stages, 0, "healed");
+    let healed = probe_messages(&stages, 0, "healed");
     for node in ["n1", "n2"] {
-        assert!(back.contains(&format!("{node} rejoined as a new member without data")), "{back}");
-        assert!(ends(&squall, node).iter().all(|expected| *expected));
+        assert!(
+            healed.contains(&format!("{node} rejoined as a new member without data")),
+            "{healed}"
+        );
+        assert!(exits_expected(&squall, node).iter().all(|expected| *expected));
     }
-    assert!(lives(&squall, "n3").is_empty(), "it stayed");
+    assert!(incarnation_dirs(&squall, "n3").is_empty(), "it stayed");
 }
 
 #[test]
 #[ignore = "nightly: needs etcd"]
-fn a_dead_member_is_replaced_by_a_node_that_was_never_there() {
+fn a_dead_member_is_replaced_by_a_spare_node() {
     let replace = json!({"replace": {"target": {"node": "n2"}}});
-    let Some((squall, stages)) = run_with(&[fault(0, 1_500, replace)]) else {
+    let Some((squall, stages)) = run_etcd_schedule(&[injection(0, 1_500, replace)]) else {
         return;
     };
-    assert_eq!(state(&stages, 0), json!({"down": ["n2"], "removed": ["n2"], "joined": ["n4"]}));
-    let replaced = said(&stages, 0, "probed");
+    assert_eq!(
+        applied_state(&stages, 0),
+        json!({"down": ["n2"], "removed": ["n2"], "joined": ["n4"]})
+    );
+    let replaced = probe_messages(&stages, 0, "probed");
     assert!(
         replaced.contains("n4 joined for the first time, and is now a voter and serves"),
         "{replaced}"
     );
-    let back = said(&stages, 0, "healed");
+    let healed = probe_messages(&stages, 0, "healed");
     assert!(
-        back.contains("n2 rejoined as a new member without data")
-            && back.contains("n4 was removed"),
-        "{back}"
+        healed.contains("n2 rejoined as a new member without data")
+            && healed.contains("n4 was removed"),
+        "{healed}"
     );
-    assert!(ends(&squall, "n2").iter().all(|expected| *expected));
+    assert!(exits_expected(&squall, "n2").iter().all(|expected| *expected));
 }
 
 #[test]
 #[ignore = "nightly: needs etcd"]
-fn a_cluster_grows_by_members_that_it_announces_and_lets_them_go() {
-    let Some((squall, stages)) = run_with(&[fault(0, 1_500, json!({"grow": {"by": 2}}))]) else {
+fn a_cluster_grows_by_spare_nodes_and_shrinks_back() {
+    let Some((squall, stages)) =
+        run_etcd_schedule(&[injection(0, 1_500, json!({"grow": {"by": 2}}))])
+    else {
         return;
     };
-    assert_eq!(state(&stages, 0), json!({"joined": ["n4", "n5"]}));
-    let (grown, shrunk) = (said(&stages, 0, "probed"), said(&stages, 0, "healed"));
+    assert_eq!(applied_state(&stages, 0), json!({"joined": ["n4", "n5"]}));
+    let (grown, shrunk) =
+        (probe_messages(&stages, 0, "probed"), probe_messages(&stages, 0, "healed"));
     for node in ["n4", "n5"] {
         assert!(
             grown.contains(&format!(
@@ -167,6 +179,6 @@ fn a_cluster_grows_by_members_that_it_announces_and_lets_them_go() {
             )),
             "{shrunk}"
         );
-        assert!(ends(&squall, node).iter().all(|expected| *expected));
+        assert!(exits_expected(&squall, node).iter().all(|expected| *expected));
     }
 }

@@ -6,52 +6,54 @@ use std::path::Path;
 
 use flate2::read::GzDecoder;
 
-use crate::common::{Squall, exit_code, installed, missing, sandbox_alone_or_skip};
+use crate::common::{
+    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, report_missing_package,
+};
 
 /// Event codes in QEMU's replay log, whose last eight bytes are one event, an instruction count and
 /// two more events.
-const QUIT: u8 = 0x0c;
-const INSTRUCTIONS: u8 = 0;
+const EVENT_QUIT: u8 = 0x0c;
+const EVENT_INSTRUCTIONS: u8 = 0;
 
 /// Returns the test fixture, or `None` if QEMU or etcd is not available.
 pub(crate) fn exact_or_skip() -> Option<Squall> {
     // Runs alone: the emulator saturates the CPU, and other tests expect replies within
     // milliseconds.
-    let squall = sandbox_alone_or_skip()?;
-    let said = squall.run(&["doctor"]);
-    let line = said.stdout.lines().find(|line| line.starts_with("exact replay"));
+    let squall = exclusive_sandbox_or_skip()?;
+    let output = squall.run(&["doctor"]);
+    let line = output.stdout.lines().find(|line| line.starts_with("exact replay"));
     let line = line.expect("the doctor says whether it can be");
     if !line.contains(": available") {
-        missing("qemu-system-x86");
+        report_missing_package("qemu-system-x86");
         return None;
     }
-    installed("etcd", "etcd-server").then_some(squall)
+    check_installed("etcd", "etcd-server").then_some(squall)
 }
 
-fn read(path: &Path) -> Vec<u8> {
+fn read_file(path: &Path) -> Vec<u8> {
     fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 #[test]
 #[ignore = "needs QEMU, a kernel image and etcd"]
-fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
+fn a_recorded_run_replays_byte_for_byte_or_is_rejected() {
     let Some(squall) = exact_or_skip() else { return };
-    let words = ["run", "etcd", "--exact", "--nodes", "1", "--time", "1s", "--faults", "none"];
-    let run = squall.run(&[&words[..], &["--seed", "3"]].concat());
+    let args = ["run", "etcd", "--exact", "--nodes", "1", "--time", "1s", "--faults", "none"];
+    let run = squall.run(&[&args[..], &["--seed", "3"]].concat());
     assert!([0, 3].contains(&exit_code(&run)), "{}", run.text());
-    let folder = squall.latest();
-    let history = read(&folder.join("history.jsonl"));
+    let run_dir = squall.latest();
+    let history = read_file(&run_dir.join("history.jsonl"));
     assert!(history.len() > 1_000, "clients did something: {}", run.text());
 
     // A quit event before the last instructions would race with them in a replay.
     let mut log = Vec::new();
-    let packed = read(&folder.join("exact/log.gz"));
+    let packed = read_file(&run_dir.join("exact/log.gz"));
     GzDecoder::new(&packed[..]).read_to_end(&mut log).expect("the log is packed");
-    assert_ne!(log[log.len() - 8..][..2], [QUIT, INSTRUCTIONS]);
+    assert_ne!(log[log.len() - 8..][..2], [EVENT_QUIT, EVENT_INSTRUCTIONS]);
 
     // The virtual machine's files are found next to the recorded run, whatever `--out` is.
     let elsewhere = tempfile::tempdir().expect("a folder can be made");
-    let [path, out] = [&*folder, elsewhere.path()].map(|path| path.display().to_string());
+    let [path, out] = [&*run_dir, elsewhere.path()].map(|path| path.display().to_string());
     let again = squall.run(&["replay", &path, "--exact", "--out", &out]);
     assert_eq!(exit_code(&again), exit_code(&run), "{}", again.text());
     assert!(again.stdout.contains("files are byte-identical to the recording"), "{}", again.text());
@@ -59,8 +61,8 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
     // A replay that cannot be identical is rejected before it starts.
     let other = squall.run(&["replay", "latest", "--exact", "--", "etcd", "--serializable"]);
     assert_eq!(exit_code(&other), 254, "{}", other.text());
-    let recording = folder.join("exact/recording.json");
-    let text = String::from_utf8(read(&recording)).expect("a recording is text");
+    let recording = run_dir.join("exact/recording.json");
+    let text = String::from_utf8(read_file(&recording)).expect("a recording is text");
     fs::write(&recording, text.replace("\"qemu\": \"", "\"qemu\": \"1."))
         .expect("it can be written");
     let other = squall.run(&["replay", "latest", "--exact"]);
@@ -71,8 +73,8 @@ fn a_recorded_run_comes_again_with_the_same_bytes_and_never_another_one() {
         other.text()
     );
     fs::write(&recording, text).expect("it can be written");
-    let log = folder.join("exact/log.gz");
-    let bytes = read(&log);
+    let log = run_dir.join("exact/log.gz");
+    let bytes = read_file(&log);
     fs::write(&log, &bytes[..bytes.len() / 2]).expect("it can be written");
     let other = squall.run(&["replay", "latest", "--exact"]);
     assert_eq!(exit_code(&other), 254, "{}", other.text());

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Said, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, exit_code, require_python, sandbox_or_skip};
 
 /// A single-node in-memory store that logs every change. `MISTAKE` selects the bug in its feeds.
 const STORE: &str = r#"
@@ -67,41 +67,41 @@ for line in sys.stdin:
 "#;
 
 /// Runs the feed workload on a store with `bug`. Returns `None` if the test must be skipped.
-fn run(mistake: &str) -> Option<Said> {
+fn run_feed_workload(bug: &str) -> Option<CapturedOutput> {
     require_python();
     let squall = sandbox_or_skip()?;
     let file = format!(
-        "port = 7000\nrun = \"python3 $FILES/store.py $IP {mistake}\"\nclient = \"python3 client.py\"\n"
+        "port = 7000\nrun = \"python3 $FILES/store.py $IP {bug}\"\nclient = \"python3 client.py\"\n"
     );
     for (name, text) in [("store.py", STORE), ("client.py", CLIENT), ("feeds.toml", &*file)] {
-        fs::write(squall.folder().join(name), text).expect("a file");
+        fs::write(squall.dir().join(name), text).expect("a file");
     }
-    let words = "run feeds.toml --nodes 1 --workload feed --deletes 20 --faults none --time 6s";
-    let said = squall.run(&words.split(' ').chain(["--seed", "3"]).collect::<Vec<_>>());
+    let args = "run feeds.toml --nodes 1 --workload feed --deletes 20 --faults none --time 6s";
+    let output = squall.run(&args.split(' ').chain(["--seed", "3"]).collect::<Vec<_>>());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).unwrap_or_default();
-    assert!(history.contains(r#""type":"feed""#), "{}", said.text());
-    Some(said)
+    assert!(history.contains(r#""type":"feed""#), "{}", output.text());
+    Some(output)
 }
 
 #[test]
 fn feeds_that_lose_nothing_are_valid() {
-    let Some(run) = run("none") else { return };
+    let Some(run) = run_feed_workload("none") else { return };
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     assert!(run.stdout.contains("change feeds were also checked"), "{}", run.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn every_mistake_of_a_feed_is_found() {
-    for (mistake, said) in [
+fn every_feed_bug_is_found() {
+    for (bug, expected) in [
         // The first lost event may be a write or a delete.
         ("lost", " on n1 lost "),
         ("changed", "which no client wrote"),
         ("twice", "twice within one subscription"),
         ("early", "after its bookmark"),
     ] {
-        let Some(run) = run(mistake) else { return };
-        assert_eq!(exit_code(&run), 1, "{mistake}: {}", run.text());
-        assert!(run.stdout.contains(said), "{mistake}: {}", run.text());
+        let Some(run) = run_feed_workload(bug) else { return };
+        assert_eq!(exit_code(&run), 1, "{bug}: {}", run.text());
+        assert!(run.stdout.contains(expected), "{bug}: {}", run.text());
     }
 }

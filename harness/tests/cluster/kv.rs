@@ -6,9 +6,9 @@ use std::process::Child;
 use crate::common::{Squall, exit_code};
 
 /// A node process that is killed on drop.
-struct Node(Child);
+struct KvNodeProcess(Child);
 
-impl Drop for Node {
+impl Drop for KvNodeProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -19,12 +19,12 @@ impl Drop for Node {
 fn a_person_starts_nodes_and_talks_to_them() {
     let squall = Squall::new();
     // Finds free ports. All listeners stay open until the last is bound, so that the ports differ.
-    let held: Vec<TcpListener> =
+    let listeners: Vec<TcpListener> =
         (0..3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
     let addresses: Vec<String> =
-        held.iter().map(|port| port.local_addr().expect("its address").to_string()).collect();
-    drop(held);
-    let _nodes: Vec<Node> = (1..=3)
+        listeners.iter().map(|port| port.local_addr().expect("its address").to_string()).collect();
+    drop(listeners);
+    let _nodes: Vec<KvNodeProcess> = (1..=3)
         .map(|number| {
             let mut args: Vec<String> = [
                 "node",
@@ -40,14 +40,14 @@ fn a_person_starts_nodes_and_talks_to_them() {
             for (peer, address) in (1..).zip(&addresses) {
                 args.extend(["--peer".into(), format!("n{peer}={address}")]);
             }
-            let folder = squall.folder();
-            std::fs::create_dir(folder.join(format!("n{number}"))).expect("a folder for data");
-            args.extend(["--data".into(), folder.join(format!("n{number}")).display().to_string()]);
+            let dir = squall.dir();
+            std::fs::create_dir(dir.join(format!("n{number}"))).expect("a folder for data");
+            args.extend(["--data".into(), dir.join(format!("n{number}")).display().to_string()]);
             args.extend([
                 "--trace".into(),
-                folder.join(format!("n{number}.jsonl")).display().to_string(),
+                dir.join(format!("n{number}.jsonl")).display().to_string(),
             ]);
-            Node(squall.spawn(&args.iter().map(String::as_str).collect::<Vec<_>>()))
+            KvNodeProcess(squall.spawn(&args.iter().map(String::as_str).collect::<Vec<_>>()))
         })
         .collect();
     let kv = |args: &[&str], node: usize| {
@@ -71,16 +71,16 @@ fn a_person_starts_nodes_and_talks_to_them() {
 #[test]
 fn a_node_that_cannot_be_reached_is_named() {
     let squall = Squall::new();
-    let said = squall.run(&["kv", "status", "--node", "127.0.0.1:1"]);
-    assert_eq!(exit_code(&said), 255, "{}", said.text());
-    assert!(said.stderr.contains("127.0.0.1:1"), "{}", said.text());
+    let output = squall.run(&["kv", "status", "--node", "127.0.0.1:1"]);
+    assert_eq!(exit_code(&output), 255, "{}", output.text());
+    assert!(output.stderr.contains("127.0.0.1:1"), "{}", output.text());
     assert_eq!(exit_code(&squall.run(&["kv", "status", "--node", "nonsense"])), 254);
 }
 
 #[test]
-fn a_node_refuses_quorums_that_cannot_be() {
+fn a_node_rejects_an_impossible_quorum() {
     let squall = Squall::new();
-    let folder = squall.folder().display().to_string();
+    let dir = squall.dir().display().to_string();
     let base = [
         "node",
         "quorum",
@@ -91,8 +91,8 @@ fn a_node_refuses_quorums_that_cannot_be() {
         "--peer",
         "n1=127.0.0.1:1",
         "--data",
-        &folder,
+        &dir,
     ];
-    let said = squall.run(&[&base[..], &["--trace", "/dev/null", "--n", "3"]].concat());
-    assert_eq!(exit_code(&said), 254, "{}", said.text());
+    let output = squall.run(&[&base[..], &["--trace", "/dev/null", "--n", "3"]].concat());
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
 }

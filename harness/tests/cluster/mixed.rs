@@ -7,21 +7,25 @@ use serde_json::Value;
 use crate::common::{exit_code, require_python, sandbox_or_skip};
 
 #[test]
-fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
+fn the_default_raft_run_is_proved_exported_and_checked_with_a_model() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let says = |args: &[&str], code: i32, words: &str| {
-        let said = squall.run(args);
-        assert_eq!(exit_code(&said), code, "{args:?}: {}", said.text());
-        assert!(said.text().contains(words), "{args:?} should say `{words}`: {}", said.text());
-        said.stdout
+    let expect_output = |args: &[&str], code: i32, expected: &str| {
+        let output = squall.run(args);
+        assert_eq!(exit_code(&output), code, "{args:?}: {}", output.text());
+        assert!(
+            output.text().contains(expected),
+            "{args:?} should say `{expected}`: {}",
+            output.text()
+        );
+        output.stdout
     };
-    let calm = ["run", "raft", "--faults=none", "--time=3s", "--seed=7", "--stop-on-violation"];
-    says(&calm, 0, "8 workloads");
-    says(&["check", "latest", "--model=cas-register", "--proof=proof"], 0, "8 workloads");
-    says(&["check", "latest", "--verify=proof"], 0, "PROVED VALID  8 workloads");
+    let run_args = ["run", "raft", "--faults=none", "--time=3s", "--seed=7", "--stop-on-violation"];
+    expect_output(&run_args, 0, "8 workloads");
+    expect_output(&["check", "latest", "--model=cas-register", "--proof=proof"], 0, "8 workloads");
+    expect_output(&["check", "latest", "--verify=proof"], 0, "PROVED VALID  8 workloads");
 
     // A proof that omits the set workload must not verify.
-    let proof = fs::read_to_string(squall.folder().join("proof")).expect("it was written");
+    let proof = fs::read_to_string(squall.dir().join("proof")).expect("it was written");
     let emptied = proof.lines().map(|line| {
         let mut section: Value = serde_json::from_str(line).expect("a line is JSON");
         if section["model"] == "set" {
@@ -30,7 +34,7 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
         }
         format!("{line}\n")
     });
-    fs::write(squall.folder().join("less"), emptied.collect::<String>()).expect("a file");
+    fs::write(squall.dir().join("less"), emptied.collect::<String>()).expect("a file");
     assert_ne!(exit_code(&squall.run(&["check", "latest", "--verify=less"])), 0);
 
     // A proof for a history whose header omits a workload must not verify either.
@@ -38,33 +42,39 @@ fn the_usual_run_of_raft_is_proved_exported_and_judged_by_a_model() {
     let (header, lines) = history.split_once('\n').expect("it has a header");
     let mut header: Value = serde_json::from_str(header).expect("a header is JSON");
     header["parts"].as_array_mut().expect("it lists workloads").pop();
-    fs::write(squall.folder().join("less.jsonl"), format!("{header}\n{lines}")).expect("a file");
+    fs::write(squall.dir().join("less.jsonl"), format!("{header}\n{lines}")).expect("a file");
     squall.run(&["check", "less.jsonl", "--proof=partial"]);
     assert_ne!(exit_code(&squall.run(&["check", "less.jsonl", "--verify=partial"])), 0);
 
-    assert!(!says(&["export", "latest"], 0, "the workload register").contains(":txn"));
-    assert!(!says(&["export", "latest", "--workload=list-append"], 0, ":txn").contains(":write"));
-    says(&["export", "latest", "--workload=queue"], 254, "register, counter, set");
+    assert!(!expect_output(&["export", "latest"], 0, "the workload register").contains(":txn"));
+    assert!(
+        !expect_output(&["export", "latest", "--workload=list-append"], 0, ":txn")
+            .contains(":write")
+    );
+    expect_output(&["export", "latest", "--workload=queue"], 254, "register, counter, set");
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn each_node_has_a_client_that_only_reads_and_one_that_only_writes() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let said = squall.run(&["run", "raft", "--faults=transfer", "--time=4s", "--seed=7"]);
+    let output = squall.run(&["run", "raft", "--faults=transfer", "--time=4s", "--seed=7"]);
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let lines: Vec<Value> = history.lines().flat_map(serde_json::from_str).collect();
-    let seats = lines[0]["seats"].as_u64().expect("the header counts them");
-    let posts = lines[0]["posted"].as_array().expect("the header lists them").iter().map(|seat| {
-        let is_own = |line: &&Value| line["process"].as_u64().map(|it| it % seats) == seat.as_u64();
-        let asked =
-            lines.iter().filter(is_own).map(|line| format!("{} {}", line["node"], line["f"]));
-        let mut asked: Vec<String> = asked.map(|both| both.replace('"', "")).collect();
-        asked.dedup();
-        asked.join(", ")
-    });
+    let n_clients = lines[0]["seats"].as_u64().expect("the header counts them");
+    let pinned =
+        lines[0]["posted"].as_array().expect("the header lists them").iter().map(|client_index| {
+            let is_own = |line: &&Value| {
+                line["process"].as_u64().map(|it| it % n_clients) == client_index.as_u64()
+            };
+            let requests =
+                lines.iter().filter(is_own).map(|line| format!("{} {}", line["node"], line["f"]));
+            let mut requests: Vec<String> = requests.map(|both| both.replace('"', "")).collect();
+            requests.dedup();
+            requests.join(", ")
+        });
     let expected = ["n1 read", "n1 add", "n2 read", "n2 add", "n3 read", "n3 add"];
-    assert_eq!(posts.collect::<Vec<_>>(), expected, "{}", said.text());
+    assert_eq!(pinned.collect::<Vec<_>>(), expected, "{}", output.text());
 }
 
 #[test]
@@ -74,7 +84,7 @@ fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     require_python();
     assert_eq!(exit_code(&squall.run(&["init", "python"])), 0);
     let edit = |name: &str, from: &str, to: &str| {
-        let path = squall.folder().join(name);
+        let path = squall.dir().join(name);
         let text = fs::read_to_string(&path).expect("`init` wrote it");
         assert!(text.contains(from), "{text}");
         fs::write(path, text.replace(from, to)).expect("a file");
@@ -82,13 +92,13 @@ fn final_reads_leave_a_node_that_calls_itself_the_leader_and_refuses() {
     edit("python.toml", "client =", "leader = \"test $NODE != n3\"\nclient =");
     let refusal = "    if op['node'] == 'n2':\n        print('{\"failed\": \"not now\"}', flush=True)\n        continue\n";
     edit("client.py", "    node = http", &format!("{refusal}    node = http"));
-    let said = squall.run(&["run", "python.toml", "--faults=none", "--time=3s", "--seed=7"]);
-    assert_eq!(exit_code(&said), 0, "{}", said.text());
+    let output = squall.run(&["run", "python.toml", "--faults=none", "--time=3s", "--seed=7"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
 }
 
 /// A counter client whose state is in files that outlive it. `FIRST` is the outcome it reports for
 /// the first increment, and `STEP` is the amount it really adds.
-const COUNTER: &str = r#"
+const COUNTER_CLIENT: &str = r#"
 import json, os, sys
 FIRST, STEP = sys.argv[1], int(sys.argv[2])
 for line in sys.stdin:
@@ -105,18 +115,18 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_trial_counts_an_addition_twice_only_if_it_was_sent_twice() {
+fn the_smoke_test_allows_a_double_increment_only_after_a_retry() {
     let Some(squall) = sandbox_or_skip() else { return };
     require_python();
-    fs::write(squall.folder().join("counter.py"), COUNTER).expect("a file");
-    let trial_fails = |words: &str| {
+    fs::write(squall.dir().join("counter.py"), COUNTER_CLIENT).expect("a file");
+    let smoke_test_fails = |args: &str| {
         let run = "run = \"python3 -m http.server -b $IP 7000\"";
-        let file = format!("port = 7000\n{run}\nclient = \"python3 counter.py {words}\"\n");
-        fs::write(squall.folder().join("db.toml"), file).expect("a file");
-        let words =
+        let file = format!("port = 7000\n{run}\nclient = \"python3 counter.py {args}\"\n");
+        fs::write(squall.dir().join("db.toml"), file).expect("a file");
+        let args =
             ["run", "db.toml", "--nodes=1", "--workload=counter", "--faults=none", "--time=2s"];
-        squall.run(&words).text().contains("the smoke test before the workload failed")
+        squall.run(&args).text().contains("the smoke test before the workload failed")
     };
-    assert!(!trial_fails("unknown 1"));
-    assert!(trial_fails("ok 2"));
+    assert!(!smoke_test_fails("unknown 1"));
+    assert!(smoke_test_fails("ok 2"));
 }

@@ -7,7 +7,7 @@
 use std::fs;
 
 use crate::common::{
-    Squall, disks_or_skip, exit_code, finish, is_long, open_fuse, sandbox_or_skip,
+    Squall, disks_or_skip, exit_code, is_long, open_fuse, sandbox_or_skip, wait_for_output,
 };
 use serde_json::Value;
 
@@ -30,13 +30,13 @@ const FEW_BUGS_WITHOUT_DISKS: &str = "R02,R08";
 const RUNS_MAX: &str = "40";
 
 /// Runs the zoo and asserts that it finds all `bugs` and reports no false alarm on the controls.
-fn visit(squall: &Squall, bugs: &str) {
+fn assert_zoo_finds(squall: &Squall, bugs: &str) {
     let expected = bugs.split(',').count();
-    let wanted = ["--until-found", "--budget", "1h", "--seed", "7", "--json"];
+    let options = ["--until-found", "--budget", "1h", "--seed", "7", "--json"];
     let arguments = ["zoo", "--bugs", bugs, "--runs", RUNS_MAX, "--expect", &expected.to_string()];
-    let visit = squall.run(&[&arguments[..], &wanted[..]].concat());
-    assert_eq!(exit_code(&visit), 0, "{}", visit.text());
-    let score: Value = serde_json::from_str(&visit.stdout).expect("the score is JSON");
+    let output = squall.run(&[&arguments[..], &options[..]].concat());
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    let score: Value = serde_json::from_str(&output.stdout).expect("the score is JSON");
     assert_eq!((&score["found"], &score["bugs"]), (&expected.into(), &expected.into()), "{score}");
     assert_eq!(score["false_alarms"], 0, "{score}");
     assert!(score["control_runs"].as_u64().is_some_and(|runs| runs >= 2), "{score}");
@@ -47,8 +47,8 @@ fn visit(squall: &Squall, bugs: &str) {
 fn finds_planted_bugs_and_reports_no_control() {
     let Some(squall) = sandbox_or_skip() else { return };
     let few = if open_fuse().is_ok() { FEW_BUGS } else { FEW_BUGS_WITHOUT_DISKS };
-    visit(&squall, if is_long() { BUGS } else { few });
-    let kept = fs::read_dir(squall.folder().join("results")).expect("the zoo has a folder");
+    assert_zoo_finds(&squall, if is_long() { BUGS } else { few });
+    let kept = fs::read_dir(squall.dir().join("results")).expect("the zoo has a folder");
     assert!(
         kept.flatten().any(|entry| entry.path().join("zoo.txt").is_file()),
         "the score is kept"
@@ -57,47 +57,47 @@ fn finds_planted_bugs_and_reports_no_control() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn finds_bugs_of_the_log_by_what_a_disk_without_power_has_left() {
+fn finds_log_durability_bugs_through_power_failures() {
     let Some(squall) = disks_or_skip() else { return };
-    visit(&squall, DISK_BUGS);
+    assert_zoo_finds(&squall, DISK_BUGS);
 }
 
 #[test]
 fn a_bug_of_another_store_or_of_none_is_a_usage_error() {
     let Some(squall) = sandbox_or_skip() else { return };
-    for (args, word) in [
+    for (args, expected) in [
         (["run", "quorum", "--bug", "R04"], "a different built-in store"),
         (["run", "raft", "--bug", "R99"], "R99"),
         (["run", "etcd", "--bug", "R04"], "does not apply to etcd"),
     ] {
         let run = squall.run(&args);
         assert_eq!(exit_code(&run), 254, "{}", run.text());
-        assert!(run.stderr.contains(word), "{}", run.text());
+        assert!(run.stderr.contains(expected), "{}", run.text());
     }
 }
 
 /// Returns whether a run with the `secede` fault has a non-linearizable history. The final reads of
 /// a split cluster can time out for minutes, so the run is killed if the violation shows earlier.
 fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
-    let words = format!(
+    let args = format!(
         "run raft --bug {bug} --seed {seed} --time 8s --faults secede --fault-every 2s \
          --fault-for 600ms --out {bug}-{seed}"
     );
-    let mut run = squall.spawn(&words.split(' ').collect::<Vec<_>>());
-    let folder = squall.folder().join(format!("{bug}-{seed}/latest"));
-    let history = || fs::read_to_string(folder.join("history.jsonl")).unwrap_or_default();
+    let mut run = squall.spawn(&args.split(' ').collect::<Vec<_>>());
+    let run_dir = squall.dir().join(format!("{bug}-{seed}/latest"));
+    let history = || fs::read_to_string(run_dir.join("history.jsonl")).unwrap_or_default();
     squall.wait_for("the final reads", || {
         let history = history();
         history.contains(r#"{"name":"final"}"#) || history.contains(r#""f":"end""#)
     });
-    fs::write(squall.folder().join("so-far.jsonl"), history()).expect("a copy");
+    fs::write(squall.dir().join("so-far.jsonl"), history()).expect("a copy");
     if squall.run(&["check", "so-far.jsonl"]).stdout.contains("is not linearizable") {
         run.kill().expect("the run can be killed");
-        finish(run);
+        wait_for_output(run);
         return true;
     }
-    let run = finish(run);
-    let text = fs::read_to_string(folder.join("verdict.json"));
+    let run = wait_for_output(run);
+    let text = fs::read_to_string(run_dir.join("verdict.json"));
     let text = text.unwrap_or_else(|error| panic!("{error}: {}", run.text()));
     let verdict: Value = serde_json::from_str(&text).expect("the verdict is JSON");
     let findings = verdict["findings"].as_array().expect("findings");
@@ -107,7 +107,7 @@ fn clients_see_a_violation(squall: &Squall, bug: &str, seed: u32) -> bool {
 /// R31 counts new members too early, and R32 keeps a membership change that was rolled back.
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn clients_see_two_clusters_after_a_leader_was_to_secede() {
+fn clients_see_a_split_brain_after_the_secede_fault() {
     let Some(squall) = sandbox_or_skip() else { return };
     for bug in ["R31", "R32"] {
         assert!((1..=4).any(|seed| clients_see_a_violation(&squall, bug, seed)), "{bug}");

@@ -5,10 +5,12 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::common::{Squall, exit_code, finish, installed, sandbox_alone_or_skip, sandbox_or_skip};
+use crate::common::{
+    Squall, check_installed, exclusive_sandbox_or_skip, exit_code, sandbox_or_skip, wait_for_output,
+};
 
 #[test]
-fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
+fn a_strict_quorum_is_valid_under_every_fault_and_when_rechecked() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&["run", "--seed", "7", "--time", "8s"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -19,13 +21,13 @@ fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
     );
     assert!(run.stdout.contains("VALID"), "{}", run.stdout);
     assert_eq!(run.stdout.contains("debug build"), cfg!(debug_assertions), "{}", run.stdout);
-    let folder = squall.latest();
-    let history = fs::read_to_string(folder.join("history.jsonl")).expect("the run left a history");
+    let dir = squall.latest();
+    let history = fs::read_to_string(dir.join("history.jsonl")).expect("the run left a history");
     for kind in ["partition", "kill", "pause"] {
         assert!(history.contains(&format!(r#""f":"{kind}""#)), "{kind} was injected");
     }
     assert!(run.stdout.trim_end().ends_with("/report.html#why"), "{}", run.stdout);
-    let page = || fs::read_to_string(folder.join("report.html")).expect("each run has a page");
+    let page = || fs::read_to_string(dir.join("report.html")).expect("each run has a page");
     let first = page();
     let checked = squall.run(&["check", "latest"]);
     assert!(first == page() && first.contains("✓ VALID"), "the same run has the same page");
@@ -35,56 +37,56 @@ fn a_strict_quorum_under_every_fault_is_valid_and_judged_alike_again() {
         "{}",
         checked.text()
     );
-    let bare = squall.run(&["check", &folder.join("history.jsonl").display().to_string()]);
+    let bare = squall.run(&["check", &dir.join("history.jsonl").display().to_string()]);
     assert_eq!(exit_code(&bare), 0, "{}", bare.text());
     assert!(
         bare.stdout.contains("trace"),
         "a bare file says that the traces were not judged: {}",
         bare.stdout
     );
-    let trace = folder.join("nodes/n1/trace.jsonl");
-    let told = fs::read_to_string(&trace).expect("n1 wrote a trace");
-    fs::write(&trace, told.replace(r#""value_id":""#, r#""value_id":"other than "#))
+    let trace = dir.join("nodes/n1/trace.jsonl");
+    let original = fs::read_to_string(&trace).expect("n1 wrote a trace");
+    fs::write(&trace, original.replace(r#""value_id":""#, r#""value_id":"other than "#))
         .expect("the trace can be changed");
-    let lied = squall.run(&["check", "latest"]);
+    let tampered = squall.run(&["check", "latest"]);
     assert_eq!(
-        (exit_code(&lied), lied.stdout.contains("has two different values")),
+        (exit_code(&tampered), tampered.stdout.contains("has two different values")),
         (1, true),
         "{}",
-        lied.text()
+        tampered.text()
     );
     fs::remove_file(&trace).expect("the trace can be removed");
-    let missed = squall.run(&["check", "latest"]);
+    let without_trace = squall.run(&["check", "latest"]);
     assert_eq!(
-        (exit_code(&missed), missed.stdout.contains("the trace of n1 is missing")),
+        (exit_code(&without_trace), without_trace.stdout.contains("the trace of n1 is missing")),
         (2, true),
         "{}",
-        missed.text()
+        without_trace.text()
     );
 }
 
 #[test]
-fn one_reply_and_one_acknowledgement_are_too_few_and_a_small_witness_shows_it() {
+fn quorums_of_one_are_invalid_with_a_small_witness() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&["run", "quorum", "--r", "1", "--w", "1", "--seed", "7", "--time", "8s"]);
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(run.stdout.contains("INVALID"), "{}", run.stdout);
-    let folder = squall.latest();
-    let witness = fs::read(folder.join("witness.txt")).expect("a violation leaves a witness");
-    let lines = fs::read_to_string(folder.join("witness.jsonl"))
+    let dir = squall.latest();
+    let witness = fs::read(dir.join("witness.txt")).expect("a violation leaves a witness");
+    let lines = fs::read_to_string(dir.join("witness.jsonl"))
         .expect("a violation leaves a witness history");
     let operations = lines.lines().filter(|line| line.contains(r#""type":"invoke""#)).count();
     assert!((2..=6).contains(&operations), "{lines}");
-    let alone = squall.run(&["check", &folder.join("witness.jsonl").display().to_string()]);
+    let alone = squall.run(&["check", &dir.join("witness.jsonl").display().to_string()]);
     assert_eq!(exit_code(&alone), 1, "the witness breaks the rule by itself: {}", alone.text());
     let again = squall.run(&["check", "latest"]);
     assert_eq!(exit_code(&again), 1, "{}", again.text());
-    assert_eq!(fs::read(folder.join("witness.txt")).expect("the witness is there again"), witness);
+    assert_eq!(fs::read(dir.join("witness.txt")).expect("the witness is there again"), witness);
 }
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn versions_of_the_coordinators_own_lose_updates() {
+fn coordinator_local_versions_lose_updates() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&[
         "run",
@@ -116,8 +118,8 @@ fn wall_clock_versions_lose_updates_as_soon_as_clocks_differ_and_not_before() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn killing_the_controller_at_any_moment_leaves_nothing_behind() {
-    let Some(squall) = sandbox_alone_or_skip() else { return };
-    let before = crate::common::host();
+    let Some(squall) = exclusive_sandbox_or_skip() else { return };
+    let before = crate::common::host_resources();
     for delay_ms in [3, 10, 25, 60, 120, 400, 1_500, 3_000] {
         let mut child = squall.spawn(&["run", "--seed", "1", "--time", "6s"]);
         std::thread::sleep(Duration::from_millis(delay_ms));
@@ -126,11 +128,11 @@ fn killing_the_controller_at_any_moment_leaves_nothing_behind() {
         let what = format!("the end of all processes, killed after {delay_ms} ms");
         squall.wait_for(&what, || squall.processes().is_empty());
     }
-    assert_eq!(crate::common::host(), before);
+    assert_eq!(crate::common::host_resources(), before);
 }
 
 #[test]
-fn ctrl_c_ends_in_order_and_the_prefix_is_judged() {
+fn ctrl_c_stops_the_run_cleanly_and_the_partial_history_is_checked() {
     let Some(squall) = sandbox_or_skip() else { return };
     let child = squall.spawn(&["run", "--seed", "2", "--time", "30s"]);
     squall.wait_for("the storm", || {
@@ -138,7 +140,7 @@ fn ctrl_c_ends_in_order_and_the_prefix_is_judged() {
             .is_ok_and(|text| text.contains(r#""name":"storm""#))
     });
     crate::common::interrupt(&child);
-    let run = crate::common::finish(child);
+    let run = crate::common::wait_for_output(child);
     assert_eq!(exit_code(&run), 130, "{}", run.text());
     let checked = squall.run(&["check", "latest"]);
     assert_eq!(exit_code(&checked), 130, "{}", checked.text());
@@ -151,7 +153,7 @@ fn a_plan_can_be_printed_changed_and_run() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = squall.run(&["plan", "--seed", "9", "--time", "4s", "--faults", "pause"]);
     assert_eq!(exit_code(&plan), 0, "{}", plan.text());
-    let path = squall.folder().join("plan.json");
+    let path = squall.dir().join("plan.json");
     fs::write(&path, &plan.stdout).expect("the plan can be saved");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -187,9 +189,9 @@ fn many_runs_stop_at_the_first_violation() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn etcd_keeps_its_promise_for_linearizable_reads_and_breaks_it_for_serializable_ones() {
+fn etcd_is_valid_with_linearizable_reads_and_invalid_with_serializable_ones() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !installed("etcd", "etcd-server") {
+    if !check_installed("etcd", "etcd-server") {
         return;
     }
     let strict =
@@ -210,7 +212,7 @@ fn etcd_keeps_its_promise_for_linearizable_reads_and_breaks_it_for_serializable_
 }
 
 #[test]
-fn a_run_says_what_it_will_do_before_and_leaves_the_report_of_the_machine() {
+fn a_run_saves_the_doctor_report() {
     let Some(squall) = sandbox_or_skip() else { return };
     let run = squall.run(&["run", "--faults", "none", "--seed", "6", "--time", "2s"]);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -228,16 +230,16 @@ fn ctrl_c_twice_ends_all_runs() {
         crate::common::interrupt(&child);
         std::thread::sleep(Duration::from_millis(50));
     }
-    let ended = crate::common::finish(child);
+    let ended = crate::common::wait_for_output(child);
     assert_eq!(exit_code(&ended), 130, "{}", ended.text());
     assert!(!ended.text().contains("run 2 of 3"), "{}", ended.text());
 }
 
 #[test]
 fn the_default_output_has_at_most_twenty_lines_and_report_txt_has_the_rest() {
-    let Some(squall) = sandbox_or_skip().map(Squall::brief) else { return };
-    let words = ["run", "--r", "1", "--w", "1", "--nodes", "3", "--seed", "7", "--time", "3s"];
-    let run = finish(squall.spawn_with(&words, &[("COLUMNS", "80")]));
+    let Some(squall) = sandbox_or_skip().map(Squall::with_default_output) else { return };
+    let args = ["run", "--r", "1", "--w", "1", "--nodes", "3", "--seed", "7", "--time", "3s"];
+    let run = wait_for_output(squall.spawn_with_env(&args, &[("COLUMNS", "80")]));
     assert!(run.stdout.lines().count() + run.stderr.lines().count() <= 20, "{}", run.text());
     assert!(run.stdout.contains(" operations: ") && !run.stdout.contains("p99"), "{}", run.text());
     assert!(run.stdout.ends_with("/report.html#why\n"), "{}", run.text());

@@ -4,14 +4,14 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::common::{exit_code, finish, sandbox_or_skip};
+use crate::common::{exit_code, sandbox_or_skip, wait_for_output};
 
 /// Replaces etcd with a script that inspects its sandbox, then reads the findings in the node's
 /// log.
 #[test]
-fn a_node_is_shut_in() {
+fn a_node_is_isolated_from_the_host() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let bin = squall.folder().join("bin");
+    let bin = squall.dir().join("bin");
     fs::create_dir_all(&bin).expect("a folder");
     let script = r#"#!/bin/sh
 [ "$1" = --version ] && echo 'etcd Version: 3.4.23' && exit 0
@@ -32,45 +32,47 @@ exec sleep 600
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("an executable script");
     let plan = squall
         .run(&["plan", "etcd", "--nodes", "1", "--faults", "none", "--seed", "1", "--time", "2s"]);
-    let plan_path = squall.folder().join("plan.json");
+    let plan_path = squall.dir().join("plan.json");
     fs::write(
         &plan_path,
         plan.stdout.replace("\"start_bound_ms\": 15000", "\"start_bound_ms\": 3000"),
     )
     .expect("a plan");
-    let search = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
-    let run = finish(squall.spawn_with(
+    let search_path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default());
+    let run = wait_for_output(squall.spawn_with_env(
         &["run", "--plan", &plan_path.display().to_string()],
-        &[("PATH", &search), ("SECRET_TOKEN", "do-not-show")],
+        &[("PATH", &search_path), ("SECRET_TOKEN", "do-not-show")],
     ));
     assert_eq!(exit_code(&run), 255, "it never becomes ready: {}", run.text());
 
     let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("the node's log");
-    let said: Vec<&str> = log
+    let messages: Vec<&str> = log
         .lines()
-        .filter_map(|line| line.trim_start().split_once(' ').map(|(_, said)| said))
+        .filter_map(|line| line.trim_start().split_once(' ').map(|(_, messages)| messages))
         .collect();
-    let begins = |prefix: &str| {
-        said.iter().filter(|line| line.starts_with(prefix)).copied().collect::<Vec<_>>()
+    let lines_with_prefix = |prefix: &str| {
+        messages.iter().filter(|line| line.starts_with(prefix)).copied().collect::<Vec<_>>()
     };
-    assert_eq!(begins("mask "), ["mask 0000000000000000"], "{log}");
+    assert_eq!(lines_with_prefix("mask "), ["mask 0000000000000000"], "{log}");
     assert_eq!(
-        begins("devices "),
+        lines_with_prefix("devices "),
         ["devices fd full null random shm stderr stdin stdout urandom zero"],
         "{log}"
     );
-    assert!(begins("wrote ").is_empty(), "{log}");
+    assert!(lines_with_prefix("wrote ").is_empty(), "{log}");
     // The parent of the node's directory is read-only or, under /tmp, private scratch space, so the
     // write must not reach the host.
     assert!(
         !squall.latest().join("nodes/squall-was-here").exists(),
         "it wrote beside its own folder"
     );
-    assert_eq!(begins("may ").len(), 5, "{log}");
-    assert!(begins("init ").is_empty(), "its pid 1 has no environment to read: {log}");
+    assert_eq!(lines_with_prefix("may ").len(), 5, "{log}");
+    assert!(lines_with_prefix("init ").is_empty(), "its pid 1 has no environment to read: {log}");
     assert!(!log.contains("SECRET_TOKEN"), "{log}");
-    let own: Vec<&str> =
-        begins("own ").into_iter().map(|line| line.split('=').next().unwrap_or(line)).collect();
+    let own: Vec<&str> = lines_with_prefix("own ")
+        .into_iter()
+        .map(|line| line.split('=').next().unwrap_or(line))
+        .collect();
     assert!(
         own.iter().all(|name| [
             "own HOME",
@@ -85,7 +87,7 @@ exec sleep 600
         .contains(name)),
         "{own:?}"
     );
-    let descriptors: Vec<&str> = begins("fd ");
+    let descriptors: Vec<&str> = lines_with_prefix("fd ");
     assert!(
         descriptors
             .iter()
@@ -97,11 +99,11 @@ exec sleep 600
 /// The wrapper script reads a file next to it and starts a program in another directory.
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_program_below_tmp_is_shown_with_what_it_needs() {
+fn a_program_under_tmp_is_visible_in_the_sandbox_with_the_files_it_needs() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let store = squall.folder().join("store");
-    for folder in ["bin", "lib"] {
-        fs::create_dir_all(store.join(folder)).expect("a folder");
+    let store = squall.dir().join("store");
+    for dir in ["bin", "lib"] {
+        fs::create_dir_all(store.join(dir)).expect("a folder");
     }
     let program = format!("{}\n", env!("CARGO_BIN_EXE_squall"));
     fs::write(store.join("lib/program"), program).expect("a file");
@@ -110,8 +112,9 @@ fn a_program_below_tmp_is_shown_with_what_it_needs() {
     let path = store.join("bin/store");
     fs::write(&path, script).expect("a script");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("an executable script");
-    let calm = ["--faults", "none", "--time", "2s", "--seed", "1"];
-    let run = squall.run(&[&["run", "raft", "--program", "store/bin/store"], &calm[..]].concat());
+    let no_faults = ["--faults", "none", "--time", "2s", "--seed", "1"];
+    let run =
+        squall.run(&[&["run", "raft", "--program", "store/bin/store"], &no_faults[..]].concat());
     // A run this short need not prove anything about the store.
     assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
 }
@@ -131,6 +134,6 @@ fn a_binary_replaced_during_a_run_changes_nothing() {
             .is_ok_and(|text| text.contains(r#""name":"warm-up""#))
     });
     fs::remove_file(&copy).expect("the copy can be removed");
-    let run = finish(child);
+    let run = wait_for_output(child);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
 }

@@ -12,7 +12,7 @@ use crate::common::sandbox_or_skip;
 use serde_json::Value;
 
 /// Returns the fault kind and the value of every nemesis event in `history` at the given stage.
-fn stages(history: &str, stage: &str) -> Vec<(String, Value)> {
+fn faults_at_stage(history: &str, stage: &str) -> Vec<(String, Value)> {
     let lines = history.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let faults =
         lines.filter(|line| line["process"] == "nemesis" && line["value"]["stage"] == stage);
@@ -22,7 +22,7 @@ fn stages(history: &str, stage: &str) -> Vec<(String, Value)> {
 #[test]
 fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let said = squall.run(&[
+    let output = squall.run(&[
         "run",
         "--topology",
         "3x2",
@@ -35,21 +35,23 @@ fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
         "--placement",
         "rack",
     ]);
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
-    assert!(said.stdout.contains("6 nodes, 3 racks, 2 spines"), "{}", said.stdout);
+    assert_eq!(output.status.code(), Some(0), "{}", output.text());
+    assert!(output.stdout.contains("6 nodes, 3 racks, 2 spines"), "{}", output.stdout);
     assert!(
-        said.stdout.contains("rack-down") && said.stdout.contains("all took effect, all healed"),
+        output.stdout.contains("rack-down")
+            && output.stdout.contains("all took effect, all healed"),
         "{}",
-        said.stdout
+        output.stdout
     );
 
     let history = std::fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
-    let (probed, healed) = (stages(&history, "probed"), stages(&history, "healed"));
+    let (probed, healed) =
+        (faults_at_stage(&history, "probed"), faults_at_stage(&history, "healed"));
     assert!(
         probed.len() >= 2
             && probed.iter().chain(&healed).all(|(_, value)| value["probe"]["ok"] == true)
     );
-    let lost: Vec<Value> = stages(&history, "applied")
+    let lost: Vec<Value> = faults_at_stage(&history, "applied")
         .into_iter()
         .filter(|(kind, _)| kind == "rack-down")
         .map(|(_, value)| value)
@@ -71,9 +73,9 @@ fn a_run_in_racks_loses_racks_and_spines_and_is_valid() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
+fn replicas_are_in_distinct_racks_and_nodes_report_their_rack() {
     let Some(squall) = sandbox_or_skip() else { return };
-    let said = squall.run(&[
+    let n_reports = squall.run(&[
         "run",
         "--topology",
         "3x2",
@@ -86,15 +88,15 @@ fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
         "--faults",
         "none",
     ]);
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
+    assert_eq!(n_reports.status.code(), Some(0), "{}", n_reports.text());
     let rack = |node: &str| node.trim_start_matches('n').parse::<u32>().unwrap().div_ceil(2);
     // Each node's trace shows which keys the node stores.
     let mut holders: BTreeMap<String, BTreeSet<u32>> = BTreeMap::new();
     for node in ["n1", "n2", "n3", "n4", "n5", "n6"] {
-        let folder = squall.latest().join("nodes").join(node);
-        let command = std::fs::read_to_string(folder.join("command.txt")).unwrap();
+        let dir = squall.latest().join("nodes").join(node);
+        let command = std::fs::read_to_string(dir.join("command.txt")).unwrap();
         assert!(command.contains(&format!("--domain={node}=rack{}", rack(node))), "{command}");
-        let trace = std::fs::read_to_string(folder.join("trace.jsonl")).unwrap();
+        let trace = std::fs::read_to_string(dir.join("trace.jsonl")).unwrap();
         for line in trace.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
             if line["kind"] == "put"
                 && let Some(key) = line["key"].as_str()
@@ -105,8 +107,8 @@ fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
     }
     let log = std::fs::read_to_string(squall.latest().join("squall.log")).unwrap();
     for rack in ["rack1", "rack2", "rack3"] {
-        let said = log.matches(&format!("domain\\\":\\\"{rack}")).count();
-        assert_eq!(said, 2, "two nodes say of themselves that they are in {rack}");
+        let n_reports = log.matches(&format!("domain\\\":\\\"{rack}")).count();
+        assert_eq!(n_reports, 2, "two nodes say of themselves that they are in {rack}");
     }
     assert!(holders.len() > 10, "{holders:?}");
     assert!(holders.values().all(|racks| racks.len() == 3), "{holders:?}");
@@ -114,7 +116,7 @@ fn replicas_are_in_distinct_racks_and_the_nodes_say_so() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn a_plan_is_a_table_that_can_be_written_by_hand() {
+fn the_topology_table_of_a_plan_can_be_written_by_hand() {
     let Some(squall) = sandbox_or_skip() else { return };
     let plan = squall.run(&[
         "plan",
@@ -130,7 +132,7 @@ fn a_plan_is_a_table_that_can_be_written_by_hand() {
     ]);
     assert_eq!(plan.status.code(), Some(0), "{}", plan.text());
     let table = plan.stdout.find("[topology]").unwrap_or_else(|| panic!("{}", plan.stdout));
-    let path = squall.folder().join("plan.toml");
+    let path = squall.dir().join("plan.toml");
     let run = |text: &str| {
         std::fs::write(&path, text).unwrap();
         squall.run(&["run", "--plan", path.to_str().unwrap()])
@@ -142,31 +144,31 @@ fn a_plan_is_a_table_that_can_be_written_by_hand() {
         .or_else(|| own.find("\n[system"));
     let rest = rest.map_or("", |at| &own[at..]);
     let by_hand = "\n[topology]\ncidr = \"172.16.0.0/24\"\n[[topology.racks]]\nname = \"left\"\nnodes = [\"n1\"]\n[[topology.racks]]\nname = \"right\"\nzone = \"far\"\nnodes = [\"n2\", \"n3\", \"n4\"]\n";
-    let said = run(&format!("{before}{by_hand}{rest}"));
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
-    assert!(said.stdout.contains("2 racks in 2 zones, 2 spines"), "{}", said.stdout);
+    let output = run(&format!("{before}{by_hand}{rest}"));
+    assert_eq!(output.status.code(), Some(0), "{}", output.text());
+    assert!(output.stdout.contains("2 racks in 2 zones, 2 spines"), "{}", output.stdout);
     let command = std::fs::read_to_string(squall.latest().join("nodes/n2/command.txt")).unwrap();
     assert!(
         command.contains("--listen 172.16.0.66:"),
         "the second of four subnets of /26: {command}"
     );
 
-    for (wrong, word) in [
+    for (wrong, expected) in [
         (by_hand.replace("\"n4\"", "\"n5\""), "`n5`"),
         (by_hand.replace("172.16.0.0/24", "172.16.0.0/29"), "is too small"),
         (by_hand.replace("zone = \"far\"", "zone = \"left\""), "`left` is both a rack and a zone"),
         (by_hand.replace("zone", "zoen"), "zoen"),
     ] {
-        let said = run(&format!("{before}{wrong}{rest}"));
-        assert_eq!(said.status.code(), Some(254), "{}", said.text());
-        assert!(said.stderr.contains(word), "{word}: {}", said.stderr);
+        let output = run(&format!("{before}{wrong}{rest}"));
+        assert_eq!(output.status.code(), Some(254), "{}", output.text());
+        assert!(output.stderr.contains(expected), "{expected}: {}", output.stderr);
     }
 }
 
 #[test]
-fn rubbish_is_refused_in_a_sentence() {
+fn invalid_topology_options_are_refused_with_an_explanation() {
     let Some(squall) = sandbox_or_skip() else { return };
-    for (args, words) in [
+    for (args, expected) in [
         (vec!["--topology", "3x"], "`3x` is not a valid topology"),
         (vec!["--topology", "0x2"], "every number must be at least 1"),
         (vec!["--topology", "20x20"], "a cluster must have 1 to 100"),
@@ -193,26 +195,26 @@ fn rubbish_is_refused_in_a_sentence() {
         ),
     ] {
         let args: Vec<&str> = ["run"].into_iter().chain(args).collect();
-        let said = squall.run(&args);
-        assert_eq!(said.status.code(), Some(254), "{args:?}: {}", said.text());
-        assert!(said.stderr.contains(words), "{args:?}: {}", said.stderr);
+        let output = squall.run(&args);
+        assert_eq!(output.status.code(), Some(254), "{args:?}: {}", output.text());
+        assert!(output.stderr.contains(expected), "{args:?}: {}", output.stderr);
     }
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn domains_are_as_far_apart_as_asked_and_a_slow_region_is_slower() {
-    if let Err(error) = squall_nemeses::switch::may_open() {
+fn a_healed_slow_region_keeps_the_configured_latency_between_zones() {
+    if let Err(error) = squall_nemeses::switch::check_access() {
         return crate::common::skip(&error.to_string());
     }
     let Some(squall) = sandbox_or_skip() else { return };
     // Faults are seconds apart, because a rack that is down would hide the links of a late heal.
     let args = "run --topology 2x1x2 --latency zones=10ms --time 12s --seed 6 \
                 --faults region-slow,rack-down --fault-every 4s --fault-for 700ms";
-    let said = squall.run(&args.split(' ').collect::<Vec<_>>());
-    assert_eq!(said.status.code(), Some(0), "{}", said.text());
+    let output = squall.run(&args.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.status.code(), Some(0), "{}", output.text());
     let history = std::fs::read_to_string(squall.latest().join("history.jsonl")).unwrap();
-    let healed: Vec<Value> = stages(&history, "healed")
+    let healed: Vec<Value> = faults_at_stage(&history, "healed")
         .into_iter()
         .filter(|(kind, _)| kind == "region-slow")
         .map(|(_, value)| value)

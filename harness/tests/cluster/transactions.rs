@@ -8,30 +8,31 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::common::{
-    Squall, exit_code, finish, installed, missing, require_python, sandbox_or_skip,
+    Squall, check_installed, exit_code, report_missing_package, require_python, sandbox_or_skip,
+    wait_for_output,
 };
 
 /// The micro-operations of a committed transaction, each as `[f, key, value]`.
-type Steps = Vec<(String, String, Value)>;
+type CommittedTxn = Vec<(String, String, Value)>;
 
 /// The history header and the committed transactions of a finished run.
-struct Left {
+struct RecordedTxns {
     header: Value,
-    committed: Vec<Steps>,
+    committed: Vec<CommittedTxn>,
     /// Transactions of the final phase, which read every key.
-    last: Vec<Steps>,
+    final_reads: Vec<CommittedTxn>,
 }
 
 /// Runs a cluster until its history is complete, without waiting for the checker's verdict.
-fn record(squall: &Squall, system: &str, more: &[&str]) -> Left {
-    let usual = ["run", system, "--seed", "7", "--time", "6s", "--rate", "400"];
-    let mut run = squall.spawn(&[&usual[..], more].concat());
-    let path = squall.folder().join("results/latest/history.jsonl");
+fn record_transactions(squall: &Squall, system: &str, extra_args: &[&str]) -> RecordedTxns {
+    let base_args = ["run", system, "--seed", "7", "--time", "6s", "--rate", "400"];
+    let mut run = squall.spawn(&[&base_args[..], extra_args].concat());
+    let path = squall.dir().join("results/latest/history.jsonl");
     let text = || fs::read_to_string(&path).unwrap_or_default();
     squall.wait_for("the storm", || text().contains(r#"{"name":"storm"}"#));
     squall.wait_for("the end", || text().contains(r#""f":"end""#));
     let _ = run.kill();
-    let run = finish(run);
+    let run = wait_for_output(run);
     let text = text();
     assert!(text.contains(r#""reason":"complete""#), "{}", run.text());
     let (before, last) = text.split_once(r#"{"name":"final"}"#).expect("a complete run has an end");
@@ -40,17 +41,17 @@ fn record(squall: &Squall, system: &str, more: &[&str]) -> Left {
         let lines = part.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let committed = lines.filter(|line| line["type"] == "ok" && line["f"] == "txn");
         let steps = |line: Value| serde_json::from_value(line["value"].clone());
-        committed.map(|line| steps(line).expect("a list of steps")).collect::<Vec<Steps>>()
+        committed.map(|line| steps(line).expect("a list of steps")).collect::<Vec<CommittedTxn>>()
     };
-    Left {
+    RecordedTxns {
         header: serde_json::from_str(header).expect("a header is JSON"),
         committed: committed(before),
-        last: committed(last),
+        final_reads: committed(last),
     }
 }
 
 /// Returns the external reads of a transaction: values read before it wrote the key itself.
-fn first_reads(steps: &Steps) -> BTreeMap<&str, &Value> {
+fn external_reads(steps: &CommittedTxn) -> BTreeMap<&str, &Value> {
     let mut reads = BTreeMap::new();
     let mut known = BTreeSet::new();
     for (f, key, value) in steps {
@@ -61,29 +62,29 @@ fn first_reads(steps: &Steps) -> BTreeMap<&str, &Value> {
     reads
 }
 
-fn changes(steps: &Steps) -> Vec<(&str, &Value)> {
+fn writes(steps: &CommittedTxn) -> Vec<(&str, &Value)> {
     let changes = steps.iter().filter(|(f, ..)| f != "r");
     changes.map(|(_, key, value)| (key.as_str(), value)).collect()
 }
 
 /// Returns the anomalies that rule out any serial order of the transactions. Each rule is
 /// independent and needs no ordering of the other transactions.
-fn anomalies(committed: &[Steps]) -> BTreeSet<&'static str> {
+fn find_anomalies(committed: &[CommittedTxn]) -> BTreeSet<&'static str> {
     let mut found = BTreeSet::new();
     let mut replaced: BTreeSet<(&str, String)> = BTreeSet::new();
     let mut skews: BTreeMap<String, &str> = BTreeMap::new();
     let mut longest: BTreeMap<&str, &[Value]> = BTreeMap::new();
     // For each element, the writes that the same transaction made to other keys.
-    let mut beside: BTreeMap<(&str, String), Vec<(&str, &Value)>> = BTreeMap::new();
+    let mut sibling_writes: BTreeMap<(&str, String), Vec<(&str, &Value)>> = BTreeMap::new();
     for steps in committed {
-        let (reads, changes) = (first_reads(steps), changes(steps));
-        let written: BTreeSet<&str> = changes.iter().map(|(key, _)| *key).collect();
+        let (reads, txn_writes) = (external_reads(steps), writes(steps));
+        let written: BTreeSet<&str> = txn_writes.iter().map(|(key, _)| *key).collect();
         for key in written.iter().filter(|key| reads.contains_key(*key)) {
             if !replaced.insert((key, reads[key].to_string())) {
                 found.insert("lost update");
             }
         }
-        if let (2, [(key, _)]) = (reads.len(), &changes[..])
+        if let (2, [(key, _)]) = (reads.len(), &txn_writes[..])
             && reads.contains_key(key)
         {
             let other = skews.entry(format!("{reads:?}")).or_insert(key);
@@ -108,15 +109,16 @@ fn anomalies(committed: &[Steps]) -> BTreeSet<&'static str> {
                 *other = list;
             }
         }
-        for (key, value) in &changes {
-            let others = changes.iter().filter(|(other, _)| other != key).copied();
-            beside.entry((key, value.to_string())).or_default().extend(others);
+        for (key, value) in &txn_writes {
+            let others = txn_writes.iter().filter(|(other, _)| other != key).copied();
+            sibling_writes.entry((key, value.to_string())).or_default().extend(others);
         }
     }
-    for reads in committed.iter().map(first_reads) {
+    for reads in committed.iter().map(external_reads) {
         for (key, list) in reads.iter().filter_map(|(key, read)| Some((*key, read.as_array()?))) {
             let newest = list.iter().rev().take(9);
-            let others = newest.filter_map(|it| beside.get(&(key, it.to_string()))).flatten();
+            let others =
+                newest.filter_map(|it| sibling_writes.get(&(key, it.to_string()))).flatten();
             let is_half_seen = |(other, value): &(&str, &Value)| {
                 let seen = reads.get(other).filter(|seen| seen.is_array() || seen.is_null());
                 seen.is_some_and(|seen| !seen.as_array().is_some_and(|it| it.contains(value)))
@@ -134,26 +136,34 @@ fn anomalies(committed: &[Steps]) -> BTreeSet<&'static str> {
 fn transactions_of_the_raft_store_are_serial_under_faults() {
     for workload in ["list-append", "rw-register", "write-skew"] {
         let Some(squall) = sandbox_or_skip() else { return };
-        let left = record(&squall, "raft", &["--workload", workload, "--faults", "partition,kill"]);
+        let recorded = record_transactions(
+            &squall,
+            "raft",
+            &["--workload", workload, "--faults", "partition,kill"],
+        );
         assert_eq!(
-            (&left.header["workload"], &left.header["promises"]),
+            (&recorded.header["workload"], &recorded.header["promises"]),
             (&workload.into(), &"strong-ser".into())
         );
-        assert!(left.committed.len() > 200, "{workload}: {} committed", left.committed.len());
-        let all = [&left.committed[..], &left.last].concat();
-        assert_eq!(anomalies(&all), BTreeSet::new(), "{workload}");
+        assert!(
+            recorded.committed.len() > 200,
+            "{workload}: {} committed",
+            recorded.committed.len()
+        );
+        let all = [&recorded.committed[..], &recorded.final_reads].concat();
+        assert_eq!(find_anomalies(&all), BTreeSet::new(), "{workload}");
         let written: BTreeSet<&str> =
-            left.committed.iter().flat_map(changes).map(|(key, _)| key).collect();
+            recorded.committed.iter().flat_map(writes).map(|(key, _)| key).collect();
         let read: BTreeSet<&str> =
-            left.last.iter().flat_map(first_reads).map(|(key, _)| key).collect();
+            recorded.final_reads.iter().flat_map(external_reads).map(|(key, _)| key).collect();
         assert!(written.is_subset(&read), "{workload}: every key is read at the end");
     }
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn money_and_the_order_of_writes_are_judged_without_a_flag() {
-    for (workload, kept) in [
+fn the_bank_and_long_fork_workloads_are_checked_without_a_flag() {
+    for (workload, expected) in [
         ("bank", "the bank kept a constant total"),
         ("long-fork", "strictly serializable (strong-ser) holds"),
     ] {
@@ -162,7 +172,7 @@ fn money_and_the_order_of_writes_are_judged_without_a_flag() {
             ["run", "raft", "--seed", "7", "--time", "6s", "--faults", "partition", "--workload"];
         let run = squall.run(&[&arguments[..], &[workload]].concat());
         assert_ne!(exit_code(&run), 1, "{}", run.text());
-        assert!(run.stdout.contains(kept), "{}", run.text());
+        assert!(run.stdout.contains(expected), "{}", run.text());
     }
 }
 
@@ -176,10 +186,13 @@ fn each_planted_bug_of_transactions_shows_its_anomaly() {
         ("R43", "list-append", "non-repeatable read"),
     ] {
         let Some(squall) = sandbox_or_skip() else { return };
-        let left =
-            record(&squall, "raft", &["--workload", workload, "--faults", "none", "--bug", bug]);
-        let found = anomalies(&left.committed);
-        assert!(found.contains(anomaly), "{bug}: {found:?} in {}", left.committed.len());
+        let recorded = record_transactions(
+            &squall,
+            "raft",
+            &["--workload", workload, "--faults", "none", "--bug", bug],
+        );
+        let found = find_anomalies(&recorded.committed);
+        assert!(found.contains(anomaly), "{bug}: {found:?} in {}", recorded.committed.len());
         // R41 allows write skew, but must still prevent lost updates.
         assert!(bug != "R41" || !found.contains("lost update"), "{found:?}");
     }
@@ -195,27 +208,28 @@ fn a_planted_fractured_read_of_raft_changes_the_total_of_the_bank() {
 
 #[test]
 #[ignore = "nightly: needs etcd"]
-fn etcd_does_what_its_comparisons_allow() {
-    if !installed("etcd", "etcd-server") {
+fn list_append_on_etcd_shows_no_anomaly() {
+    if !check_installed("etcd", "etcd-server") {
         return;
     }
     let Some(squall) = sandbox_or_skip() else { return };
-    let left = record(&squall, "etcd", &["--workload", "list-append", "--faults", "kill"]);
-    assert!(left.committed.len() > 100, "{} committed", left.committed.len());
-    assert_eq!(anomalies(&left.committed), BTreeSet::new());
+    let recorded =
+        record_transactions(&squall, "etcd", &["--workload", "list-append", "--faults", "kill"]);
+    assert!(recorded.committed.len() > 100, "{} committed", recorded.committed.len());
+    assert_eq!(find_anomalies(&recorded.committed), BTreeSet::new());
 }
 
 #[test]
 #[ignore = "nightly: needs PostgreSQL"]
-fn postgres_runs_its_transactions_at_the_level_that_the_file_promises() {
-    if !installed("psql", "postgresql") {
+fn postgres_runs_at_the_isolation_level_that_the_cluster_file_declares() {
+    if !check_installed("psql", "postgresql") {
         return;
     }
     if !Path::new("/usr/lib/postgresql").is_dir() {
-        return missing("postgresql");
+        return report_missing_package("postgresql");
     }
     // The weaker levels show their anomaly within seconds; `ser` must never show any.
-    for (promise, workload, anomaly) in [
+    for (level, workload, anomaly) in [
         ("ser", "write-skew", None),
         ("si", "write-skew", Some("write skew")),
         ("pl-2", "rw-register", Some("lost update")),
@@ -223,15 +237,19 @@ fn postgres_runs_its_transactions_at_the_level_that_the_file_promises() {
         let Some(squall) = sandbox_or_skip() else { return };
         let written = squall.run(&["init", "postgres"]);
         assert_eq!(exit_code(&written), 0, "{}", written.text());
-        let file = squall.folder().join("postgres.toml");
+        let file = squall.dir().join("postgres.toml");
         let text = fs::read_to_string(&file).expect("a cluster file");
-        let promised = text.replace("promises = \"ser\"", &format!("promises = \"{promise}\""));
+        let promised = text.replace("promises = \"ser\"", &format!("promises = \"{level}\""));
         fs::write(&file, promised).expect("a cluster file");
-        let left = record(&squall, "postgres.toml", &["--workload", workload, "--faults", "none"]);
-        assert_eq!(left.header["promises"], promise);
-        assert!(left.committed.len() > 100, "{promise}: {} committed", left.committed.len());
-        let found = anomalies(&left.committed);
-        assert_eq!(found.first().copied(), anomaly, "{promise}: {found:?}");
+        let recorded = record_transactions(
+            &squall,
+            "postgres.toml",
+            &["--workload", workload, "--faults", "none"],
+        );
+        assert_eq!(recorded.header["promises"], level);
+        assert!(recorded.committed.len() > 100, "{level}: {} committed", recorded.committed.len());
+        let found = find_anomalies(&recorded.committed);
+        assert_eq!(found.first().copied(), anomaly, "{level}: {found:?}");
     }
 }
 
@@ -248,7 +266,7 @@ fn a_node_of_the_maelstrom_exercises_runs_as_it_is() {
 }
 
 #[test]
-fn a_store_without_transactions_says_so_in_one_sentence() {
+fn a_transactional_workload_is_refused_for_a_store_without_transactions() {
     let Some(squall) = sandbox_or_skip() else { return };
     let quorum = squall.run(&["run", "quorum", "--workload", "bank"]);
     assert_eq!(exit_code(&quorum), 254, "{}", quorum.text());

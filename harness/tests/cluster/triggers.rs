@@ -4,19 +4,20 @@
 use std::fs;
 
 use crate::common::{
-    Squall, disks_or_skip, exit_code, installed, play, sandbox_or_skip, skip, stage,
+    Squall, check_installed, disks_or_skip, exit_code, find_stage, run_schedule, sandbox_or_skip,
+    skip,
 };
 use serde_json::{Value, json};
 
 /// Runs a cluster with only `schedule`, and returns the fault stages.
-fn run_with(squall: &Squall, system: &str, schedule: &[Value]) -> Vec<Value> {
-    play(squall, system, &["--time", "9s"], schedule)
+fn run_with_triggers(squall: &Squall, system: &str, schedule: &[Value]) -> Vec<Value> {
+    run_schedule(squall, system, &["--time", "9s"], schedule)
 }
 
 /// Returns the trace events of one incarnation of a node.
-fn life(squall: &Squall, node: &str, incarnation: u64) -> Vec<Value> {
-    let folder = squall.latest().join("nodes").join(node);
-    let trace = fs::read_to_string(folder.join("trace.jsonl")).expect("a trace");
+fn incarnation_trace(squall: &Squall, node: &str, incarnation: u64) -> Vec<Value> {
+    let dir = squall.latest().join("nodes").join(node);
+    let trace = fs::read_to_string(dir.join("trace.jsonl")).expect("a trace");
     let lines = trace.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     lines.filter(|line| line["incarnation"] == incarnation).collect()
 }
@@ -27,25 +28,25 @@ fn a_leader_is_killed_between_its_append_and_its_fsync() {
     let at_the_append = json!({
         "id": 0, "at_ms": 1_500, "for_ms": 800, "when": {"append": {"nth": 7, "on": "leader"}}, "fault": {"kill": {"target": "source"}},
     });
-    let stages = run_with(&squall, "raft", &[at_the_append]);
-    let applied = stage(&stages, 0, "applied");
+    let stages = run_with_triggers(&squall, "raft", &[at_the_append]);
+    let applied = find_stage(&stages, 0, "applied");
     let (trigger, node) =
         (&applied["resolved"]["trigger"], &applied["resolved"]["resolved"]["nodes"][0]);
     assert_eq!(trigger["event"], "append number 7 on the leader");
     assert!(trigger["held"] == true && trigger["node"] == *node, "{applied}");
     assert!(trigger["latency_us"].as_u64() > Some(0), "{applied}");
-    let life = life(&squall, node.as_str().expect("a node"), 1);
-    let append = life.iter().rfind(|line| line["kind"] == "append").expect("it appended");
+    let trace = incarnation_trace(&squall, node.as_str().expect("a node"), 1);
+    let append = trace.iter().rfind(|line| line["kind"] == "append").expect("it appended");
     let synced = |line: &&Value| {
         line["kind"] == "fsync" && line["upto"].as_u64() >= append["index"].as_u64()
     };
-    assert_eq!(life.iter().find(synced), None, "the last entry was never synced");
-    assert!(life.iter().any(|line| line["kind"] == "fsync"), "others were");
+    assert_eq!(trace.iter().find(synced), None, "the last entry was never synced");
+    assert!(trace.iter().any(|line| line["kind"] == "fsync"), "others were");
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_leader_that_is_to_leave_at_an_append_is_not_kept_there() {
+fn a_leader_that_must_step_down_at_an_append_is_not_held_there() {
     let Some(squall) = sandbox_or_skip() else { return };
     let at_an_append = |id: u64, at_ms: u64, fault: Value| {
         json!({
@@ -56,9 +57,9 @@ fn a_leader_that_is_to_leave_at_an_append_is_not_kept_there() {
         at_an_append(0, 1_500, json!({"membership": {"target": "leader"}})),
         at_an_append(1, 4_000, json!({"transfer": {"target": "any"}})),
     ];
-    let stages = run_with(&squall, "raft", &schedule);
+    let stages = run_with_triggers(&squall, "raft", &schedule);
     for id in 0..2 {
-        let applied = stage(&stages, id, "applied");
+        let applied = find_stage(&stages, id, "applied");
         assert_eq!(applied["resolved"]["trigger"]["event"], "append number 3 on the leader");
         assert_eq!(applied["resolved"]["trigger"]["held"], false, "it has to do it itself");
     }
@@ -66,7 +67,7 @@ fn a_leader_that_is_to_leave_at_an_append_is_not_kept_there() {
 
 /// Injects a kill, a pause and a power failure in one run, each while the leader's disk holds an
 /// fsync. Returns the `applied` stage of each fault.
-fn strike_at_fsyncs(squall: &Squall, system: &str) -> Vec<Value> {
+fn inject_at_fsyncs(squall: &Squall, system: &str) -> Vec<Value> {
     let at_an_fsync = |id: u64, at_ms: u64, fault: Value| {
         json!({
             "id": id, "at_ms": at_ms, "for_ms": 700, "when": {"before-fsync": {"nth": 3, "on": "leader"}}, "fault": fault,
@@ -77,18 +78,18 @@ fn strike_at_fsyncs(squall: &Squall, system: &str) -> Vec<Value> {
         at_an_fsync(1, 3_000, json!({"pause": {"target": "source"}})),
         at_an_fsync(2, 4_500, json!({"power": {"hits": {"one": "source"}}})),
     ];
-    let stages = run_with(squall, system, &schedule);
+    let stages = run_with_triggers(squall, system, &schedule);
     let back_ends = [(0, "sigkill"), (1, "sigstop"), (2, "fuse")];
     back_ends
         .map(|(id, back_end)| {
             assert_eq!(
-                stage(&stages, id, "applied")["resolved"]["back_end"],
+                find_stage(&stages, id, "applied")["resolved"]["back_end"],
                 back_end,
                 "{stages:?}"
             );
-            assert_eq!(stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
-            assert_eq!(stage(&stages, id, "healed")["probe"]["ok"], true, "{stages:?}");
-            let applied = stage(&stages, id, "applied");
+            assert_eq!(find_stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
+            assert_eq!(find_stage(&stages, id, "healed")["probe"]["ok"], true, "{stages:?}");
+            let applied = find_stage(&stages, id, "applied");
             let trigger = &applied["resolved"]["trigger"];
             assert_eq!(trigger["event"], "before-fsync number 3 on the leader");
             assert!(
@@ -103,30 +104,30 @@ fn strike_at_fsyncs(squall: &Squall, system: &str) -> Vec<Value> {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn the_disk_of_any_program_holds_the_fsync_at_which_a_fault_strikes() {
+fn the_disk_of_any_program_holds_the_fsync_that_triggers_a_fault() {
     let Some(squall) = disks_or_skip() else { return };
-    let applied = strike_at_fsyncs(&squall, "raft");
+    let applied = inject_at_fsyncs(&squall, "raft");
     let node = applied[0]["resolved"]["resolved"]["nodes"][0].as_str().expect("a node");
-    let life = life(&squall, node, 1);
-    let append = life.iter().rfind(|line| line["kind"] == "append").expect("it appended");
+    let trace = incarnation_trace(&squall, node, 1);
+    let append = trace.iter().rfind(|line| line["kind"] == "append").expect("it appended");
     let synced = |line: &&Value| {
         line["kind"] == "fsync" && line["upto"].as_u64() >= append["index"].as_u64()
     };
-    assert_eq!(life.iter().find(synced), None, "the node never saw its last fsync return");
+    assert_eq!(trace.iter().find(synced), None, "the node never saw its last fsync return");
 }
 
 #[test]
 #[ignore = "nightly: needs etcd"]
-fn the_disk_of_etcd_holds_the_fsync_at_which_a_fault_strikes() {
+fn the_disk_of_etcd_holds_the_fsync_that_triggers_a_fault() {
     let Some(squall) = disks_or_skip() else { return };
-    if installed("etcd", "etcd-server") {
-        strike_at_fsyncs(&squall, "etcd");
+    if check_installed("etcd", "etcd-server") {
+        inject_at_fsyncs(&squall, "etcd");
     }
 }
 
 /// Kills the leader at one of its outgoing packets, later isolates the leader at another, and
 /// returns the fault stages.
-fn strike_at_packets(squall: &Squall, system: &str, to: &str) -> Vec<Value> {
+fn inject_at_packets(squall: &Squall, system: &str, to: &str) -> Vec<Value> {
     let at_a_packet = |id: u64, at_ms: u64, fault: Value| {
         json!({
             "id": id, "at_ms": at_ms, "for_ms": 900, "fault": fault,
@@ -141,15 +142,15 @@ fn strike_at_packets(squall: &Squall, system: &str, to: &str) -> Vec<Value> {
             json!({"partition": {"shape": {"isolate-one": {"target": "source"}}}}),
         ),
     ];
-    let stages = run_with(squall, system, &schedule);
+    let stages = run_with_triggers(squall, system, &schedule);
     let expected = match to {
         "follower" => "before-packet number 3 from the leader to a follower, of 20 bytes or more",
         _ => "before-packet number 3 from the leader to clients, of 20 bytes or more",
     };
     for id in 0..2 {
-        assert_eq!(stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
-        assert_eq!(stage(&stages, id, "healed")["probe"]["ok"], true, "{stages:?}");
-        let applied = stage(&stages, id, "applied");
+        assert_eq!(find_stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
+        assert_eq!(find_stage(&stages, id, "healed")["probe"]["ok"], true, "{stages:?}");
+        let applied = find_stage(&stages, id, "applied");
         let trigger = &applied["resolved"]["trigger"];
         assert_eq!(trigger["event"], expected);
         assert!(trigger["held"] == true && trigger["latency_us"].as_u64() > Some(0), "{applied}");
@@ -172,16 +173,19 @@ fn check_fate_of_held_packets(system: &str) {
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun") {
         return skip(&format!("no network of ours can be had: {error}"));
     }
-    let stages = strike_at_packets(&squall, system, "follower");
-    let fate = |id: u64| stage(&stages, id, "healed")["probe"]["packet"].clone();
-    let (of_the_dead, of_the_cut) = (fate(0), fate(1));
-    assert!(of_the_dead["held_us"].as_u64() > Some(0), "{stages:?}");
+    let stages = inject_at_packets(&squall, system, "follower");
+    let fate = |id: u64| find_stage(&stages, id, "healed")["probe"]["packet"].clone();
+    let (after_kill, after_partition) = (fate(0), fate(1));
+    assert!(after_kill["held_us"].as_u64() > Some(0), "{stages:?}");
     assert_eq!(
-        of_the_dead.get("lost"),
+        after_kill.get("lost"),
         None,
-        "it was on the wire when its sender died: {of_the_dead}"
+        "it was on the wire when its sender died: {after_kill}"
     );
-    assert_eq!(of_the_cut["lost"], "cut", "it was in the cable when that was cut: {of_the_cut}");
+    assert_eq!(
+        after_partition["lost"], "cut",
+        "it was in the cable when that was cut: {after_partition}"
+    );
     let resolved =
         fs::read_to_string(squall.latest().join("resolved.json")).expect("resolved.json");
     let resolved: Value = serde_json::from_str(&resolved).expect("JSON");
@@ -197,14 +201,14 @@ fn a_packet_on_the_wire_outlives_its_sender_and_not_its_link() {
 #[test]
 #[ignore = "nightly: needs etcd"]
 fn a_packet_of_etcd_on_the_wire_outlives_its_sender_and_not_its_link() {
-    if installed("etcd", "etcd-server") {
+    if check_installed("etcd", "etcd-server") {
         check_fate_of_held_packets("etcd");
     }
 }
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn a_packet_of_clients_is_held_while_the_harness_asks_and_the_load_goes_on() {
+fn a_client_packet_is_held_while_the_harness_looks_up_the_leader() {
     let Some(squall) = sandbox_or_skip() else { return };
     if let Err(error) = fs::OpenOptions::new().read(true).write(true).open("/dev/net/tun") {
         return skip(&format!("no network of ours can be had: {error}"));
@@ -213,12 +217,12 @@ fn a_packet_of_clients_is_held_while_the_harness_asks_and_the_load_goes_on() {
         "id": 0, "at_ms": 1_500, "for_ms": 900, "fault": {"clock": {"target": "leader", "shape": {"jump": {"offset_ms": 60_000}}}},
         "when": {"before-packet": {"nth": 5, "from": "clients", "to": {"node": "n2"}}},
     })];
-    let stages = run_with(&squall, "raft", &schedule);
-    let trigger = &stage(&stages, 0, "applied")["resolved"]["trigger"];
+    let stages = run_with_triggers(&squall, "raft", &schedule);
+    let trigger = &find_stage(&stages, 0, "applied")["resolved"]["trigger"];
     assert!(trigger["held"] == true && trigger["node"] == "n2", "{stages:?}");
     assert_eq!(trigger["packet"]["from"], "clients");
-    assert_eq!(stage(&stages, 0, "probed")["probe"]["ok"], true, "{stages:?}");
-    assert_eq!(stage(&stages, 0, "healed")["probe"]["packet"].get("lost"), None, "{stages:?}");
+    assert_eq!(find_stage(&stages, 0, "probed")["probe"]["ok"], true, "{stages:?}");
+    assert_eq!(find_stage(&stages, 0, "healed")["probe"]["packet"].get("lost"), None, "{stages:?}");
 }
 
 #[test]
@@ -238,7 +242,7 @@ fn a_packet_cannot_be_waited_for_on_the_kernels_network() {
     ]);
     let mut plan: Value = serde_json::from_str(&plan.stdout).expect("a plan");
     plan["schedule"][0]["when"] = json!({"before-packet": {"from": "leader"}});
-    let path = squall.folder().join("plan.json");
+    let path = squall.dir().join("plan.json");
     fs::write(&path, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     assert_eq!(exit_code(&run), 254, "{}", run.text());
@@ -249,29 +253,29 @@ fn a_packet_cannot_be_waited_for_on_the_kernels_network() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_new_leader_is_killed_before_anybody_hears_of_it() {
+fn a_new_leader_is_killed_before_other_nodes_learn_of_its_election() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 1_500, "for_ms": 2_500, "when": {"leader-elected": {}}, "fault": {"kill": {"target": "source"}}}),
         json!({"id": 1, "at_ms": 1_600, "for_ms": 2_000, "fault": {"pause": {"target": "leader"}}}),
     ];
-    let stages = run_with(&squall, "raft", &schedule);
-    let applied = stage(&stages, 0, "applied");
+    let stages = run_with_triggers(&squall, "raft", &schedule);
+    let applied = find_stage(&stages, 0, "applied");
     assert_eq!(applied["resolved"]["trigger"]["held"], true, "{applied}");
     let node = applied["resolved"]["resolved"]["nodes"][0].as_str().expect("a node").to_owned();
-    let life = life(&squall, &node, 1);
-    let elected = life
+    let trace = incarnation_trace(&squall, &node, 1);
+    let elected = trace
         .iter()
         .rposition(|line| line["kind"] == "role" && line["role"] == "leader")
         .expect("it was elected");
     let heard_after =
-        life[elected..].iter().find(|line| line["kind"] == "receive" || line["kind"] == "fsync");
+        trace[elected..].iter().find(|line| line["kind"] == "receive" || line["kind"] == "fsync");
     assert_eq!(heard_after, None, "it took no further turn");
 }
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn the_node_with_the_newest_log_is_found_and_a_candidate_only_while_there_is_one() {
+fn the_newest_and_candidate_targets_follow_the_state_of_the_cluster() {
     let Some(squall) = sandbox_or_skip() else { return };
     let order = json!(["n3", "n2", "n1"]);
     let cut_off = |id: u64| json!({"id": id, "at_ms": 1_500, "for_ms": 3_000, "fault": {"partition": {"shape": {"isolate-one": {"target": {"node": "n1"}}}}}});
@@ -281,11 +285,12 @@ fn the_node_with_the_newest_log_is_found_and_a_candidate_only_while_there_is_one
         json!({"id": 2, "at_ms": 3_400, "for_ms": 500, "fault": {"kill": {"target": {"newest": {"order": order}}}}}),
         json!({"id": 3, "at_ms": 6_500, "for_ms": 400, "fault": {"pause": {"target": "candidate"}}}),
     ];
-    let stages = run_with(&squall, "raft", &schedule);
-    let hit = |id: u64| stage(&stages, id, "applied")["resolved"]["resolved"]["nodes"][0].clone();
-    assert_eq!(hit(1), "n1", "who is cut off asks to be elected");
-    assert_ne!(hit(2), "n1", "whose log is behind");
-    assert_eq!(stage(&stages, 3, "skipped")["reason"], "no node is an election candidate");
+    let stages = run_with_triggers(&squall, "raft", &schedule);
+    let target =
+        |id: u64| find_stage(&stages, id, "applied")["resolved"]["resolved"]["nodes"][0].clone();
+    assert_eq!(target(1), "n1", "who is cut off asks to be elected");
+    assert_ne!(target(2), "n1", "whose log is behind");
+    assert_eq!(find_stage(&stages, 3, "skipped")["reason"], "no node is an election candidate");
 }
 
 #[test]
@@ -298,14 +303,17 @@ fn a_cluster_shrinks_and_grows_back() {
         json!({"id": 1, "at_ms": 3_000, "for_ms": 300, "fault": {"shrink": {"order": order, "to": 2}}}),
         json!({"id": 2, "at_ms": 7_000, "for_ms": 1_200, "fault": {"shrink": {"order": order, "to": 2}}}),
     ];
-    let stages = play(&squall, "raft", &["--time", "12s"], &schedule);
+    let stages = run_schedule(&squall, "raft", &["--time", "12s"], &schedule);
     for (id, gone) in [(0, json!(["n1", "n3"])), (2, json!(["n3"]))] {
-        assert_eq!(stage(&stages, id, "applied")["resolved"]["resolved"]["state"]["removed"], gone);
-        assert_eq!(stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
-        let proof = &stage(&stages, id, "healed")["probe"]["proof"];
+        assert_eq!(
+            find_stage(&stages, id, "applied")["resolved"]["resolved"]["state"]["removed"],
+            gone
+        );
+        assert_eq!(find_stage(&stages, id, "probed")["probe"]["ok"], true, "{stages:?}");
+        let proof = &find_stage(&stages, id, "healed")["probe"]["proof"];
         assert_eq!(proof["ok"], true, "they were taken in again: {stages:?}");
     }
-    let reason = stage(&stages, 1, "skipped")["reason"].clone();
+    let reason = find_stage(&stages, 1, "skipped")["reason"].clone();
     assert!(
         reason.as_str().is_some_and(|reason| reason.contains("another fault has removed n1")),
         "{reason}"
@@ -314,17 +322,17 @@ fn a_cluster_shrinks_and_grows_back() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_new_leader_of_somebody_elses_program_is_looked_for() {
+fn a_new_leader_of_an_external_system_is_detected_by_polling() {
     let Some(squall) = sandbox_or_skip() else { return };
-    if !installed("etcd", "etcd-server") {
+    if !check_installed("etcd", "etcd-server") {
         return;
     }
     let schedule = [
         json!({"id": 0, "at_ms": 1_500, "for_ms": 500, "when": {"leader-elected": {}}, "fault": {"pause": {"target": "source"}}}),
         json!({"id": 1, "at_ms": 2_000, "for_ms": 3_000, "fault": {"kill": {"target": "leader"}}}),
     ];
-    let stages = run_with(&squall, "etcd", &schedule);
-    let (applied, killed) = (stage(&stages, 0, "applied"), stage(&stages, 1, "applied"));
+    let stages = run_with_triggers(&squall, "etcd", &schedule);
+    let (applied, killed) = (find_stage(&stages, 0, "applied"), find_stage(&stages, 1, "applied"));
     let trigger = &applied["resolved"]["trigger"];
     assert!(trigger["held"] == false && trigger["latency_us"].as_u64() > Some(0), "{applied}");
     assert_eq!(trigger["node"], applied["resolved"]["resolved"]["nodes"][0]);
@@ -333,14 +341,14 @@ fn a_new_leader_of_somebody_elses_program_is_looked_for() {
 
 #[test]
 #[ignore = "nightly: runs a real cluster"]
-fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
+fn an_operation_count_triggers_a_fault_and_an_unmet_trigger_skips_it() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 1_400, "for_ms": 500, "when": {"operations": {"completed": 400}}, "fault": {"pause": {"target": {"node": "n1"}}}}),
         json!({"id": 1, "at_ms": 1_400, "for_ms": 500, "when": {"append": {"nth": 1_000_000}}, "fault": {"kill": {"target": "source"}}}),
     ];
-    let stages = run_with(&squall, "raft", &schedule);
-    let applied = stage(&stages, 0, "applied");
+    let stages = run_with_triggers(&squall, "raft", &schedule);
+    let applied = find_stage(&stages, 0, "applied");
     let trigger = &applied["resolved"]["trigger"];
     assert_eq!(
         (&trigger["event"], &trigger["held"]),
@@ -357,7 +365,7 @@ fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
         .count();
     assert!(ended_before >= 400, "{ended_before}");
     assert_eq!(
-        stage(&stages, 1, "skipped")["reason"],
+        find_stage(&stages, 1, "skipped")["reason"],
         "the fault's trigger (append number 1000000) did not occur in time"
     );
 }
@@ -366,14 +374,15 @@ fn a_count_of_operations_is_waited_for_as_well_as_can_be() {
 /// start an election.
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_fault_that_waits_for_its_role_keeps_no_other_one_waiting_nor_is_that_cut_short() {
+fn a_fault_that_waits_for_a_role_neither_delays_nor_shortens_another() {
     let Some(squall) = sandbox_or_skip() else { return };
     let schedule = [
         json!({"id": 0, "at_ms": 2_000, "for_ms": 400, "fault": {"kill": {"target": "candidate"}}}),
         json!({"id": 1, "at_ms": 2_100, "for_ms": 500, "fault": {"pause": {"target": {"node": "n1"}}}}),
     ];
-    let stages = play(&squall, "raft", &["--nodes", "1", "--time", "9s"], &schedule);
-    let time = |id: u64, name: &str| stage(&stages, id, name)["time"].as_u64().expect("a time");
+    let stages = run_schedule(&squall, "raft", &["--nodes", "1", "--time", "9s"], &schedule);
+    let time =
+        |id: u64, name: &str| find_stage(&stages, id, name)["time"].as_u64().expect("a time");
     assert!(time(1, "applied") < time(0, "skipped"), "{stages:?}");
     assert!(time(1, "healed") - time(1, "applied") >= 500_000_000, "{stages:?}");
 }

@@ -4,22 +4,22 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{Said, Squall, exit_code, require_python, sandbox_or_skip};
+use crate::common::{CapturedOutput, Squall, exit_code, require_python, sandbox_or_skip};
 
 const TUTORIAL: &str = include_str!("../../../docs/tutorial.md");
 
 /// A command of a `console` block, and the output that the page shows for it.
-struct Step {
+struct TutorialStep {
     command: &'static str,
     output: Vec<&'static str>,
 }
 
-fn steps() -> Vec<Step> {
-    let mut steps: Vec<Step> = Vec::new();
+fn parse_steps() -> Vec<TutorialStep> {
+    let mut steps: Vec<TutorialStep> = Vec::new();
     for block in TUTORIAL.split("```console\n").skip(1) {
         for line in block.lines().take_while(|line| *line != "```") {
             match line.strip_prefix("$ ") {
-                Some(command) => steps.push(Step { command, output: Vec::new() }),
+                Some(command) => steps.push(TutorialStep { command, output: Vec::new() }),
                 None => steps.last_mut().expect("a command comes first").output.push(line),
             }
         }
@@ -29,10 +29,10 @@ fn steps() -> Vec<Step> {
 
 /// Runs a command in a shell that has `squall` on its path, with stderr merged into stdout. Updates
 /// `directory` if the command changes it.
-fn shell(command: &str, directory: &mut PathBuf, squall: &Squall) -> Said {
+fn run_in_shell(command: &str, directory: &mut PathBuf, squall: &Squall) -> CapturedOutput {
     let programs = Path::new(env!("CARGO_BIN_EXE_squall")).parent().expect("a directory");
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
-    let last_directory = squall.folder().join("pwd");
+    let last_directory = squall.dir().join("pwd");
     let output = Command::new("sh")
         .args(["-c", &format!("exec 2>&1; {command}; code=$?; pwd > \"$0\"; exit $code")])
         .arg(&last_directory)
@@ -44,11 +44,11 @@ fn shell(command: &str, directory: &mut PathBuf, squall: &Squall) -> Said {
         .expect("a shell can be started");
     *directory = fs::read_to_string(last_directory).expect("the shell wrote it").trim_end().into();
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    Said { status: output.status, stdout, stderr: String::new() }
+    CapturedOutput { status: output.status, stdout, stderr: String::new() }
 }
 
 /// Returns the start of a line, up to the first part that may differ between runs.
-fn fixed_start(line: &str) -> &str {
+fn stable_prefix(line: &str) -> &str {
     line.split(|c: char| c.is_ascii_digit() || c == '`').next().unwrap_or_default().trim_end()
 }
 
@@ -57,21 +57,21 @@ fn fixed_start(line: &str) -> &str {
 fn the_tutorial_finds_the_bug_and_its_fix_makes_the_store_valid() {
     require_python();
     let Some(squall) = sandbox_or_skip() else { return };
-    let mut directory = squall.folder().to_owned();
+    let mut directory = squall.dir().to_owned();
     let mut codes = Vec::new();
-    for Step { command, output } in steps() {
-        let said = shell(command, &mut directory, &squall);
+    for TutorialStep { command, output } in parse_steps() {
+        let actual = run_in_shell(command, &mut directory, &squall);
         let is_invalid = output.iter().any(|line| line.starts_with("INVALID"));
-        assert_eq!(exit_code(&said), i32::from(is_invalid), "{command}\n{}", said.text());
+        assert_eq!(exit_code(&actual), i32::from(is_invalid), "{command}\n{}", actual.text());
         // Indented lines are evidence, which depends on the timing of the run.
-        for start in output.iter().filter(|it| !it.starts_with(' ')).map(|it| fixed_start(it)) {
-            let is_printed = said.stdout.lines().any(|line| line.starts_with(start));
-            assert!(is_printed || start == "…", "{command}: no `{start}`\n{}", said.text());
+        for start in output.iter().filter(|it| !it.starts_with(' ')).map(|it| stable_prefix(it)) {
+            let is_printed = actual.stdout.lines().any(|line| line.starts_with(start));
+            assert!(is_printed || start == "…", "{command}: no `{start}`\n{}", actual.text());
         }
         if command.starts_with("squall run") {
-            codes.push(exit_code(&said));
-            let is_short = command.contains("--runs") || said.stdout.lines().count() <= 20;
-            assert!(is_short, "{}", said.text());
+            codes.push(exit_code(&actual));
+            let is_short = command.contains("--runs") || actual.stdout.lines().count() <= 20;
+            assert!(is_short, "{}", actual.text());
         }
     }
     assert_eq!(codes, [1, 0, 0], "the bug, the fix, and the command for CI");

@@ -5,7 +5,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Said, disks_or_skip, exit_code, require_python};
+use crate::common::{CapturedOutput, disks_or_skip, exit_code, require_python};
 
 /// A single-node store that keeps its data in a memory mapping, so only write-back persists it.
 const STORE: &str = r#"
@@ -57,23 +57,23 @@ http.server.ThreadingHTTPServer((sys.argv[1], 8080), Store).serve_forever()
 "#;
 
 /// Runs the store under power failures. In mode `elsewhere` it syncs another file system.
-fn run(how: &str) -> Option<Said> {
+fn run_with_power_failures(sync_mode: &str) -> Option<CapturedOutput> {
     let squall = disks_or_skip()?;
     require_python();
-    let file = squall.folder().join("squall.toml");
+    let file = squall.dir().join("squall.toml");
     let text = format!(
-        "port = 8080\nrun = \"python3 $FILES/store.py $IP {how}\"\n\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
+        "port = 8080\nrun = \"python3 $FILES/store.py $IP {sync_mode}\"\n\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
     );
     fs::write(&file, text).expect("a cluster file");
-    fs::write(squall.folder().join("store.py"), STORE).expect("a store");
+    fs::write(squall.dir().join("store.py"), STORE).expect("a store");
     let file = file.display().to_string();
     let faults = ["--faults", "power", "--fault-every", "2s", "--fault-for", "300ms"];
-    let words = ["plan", &file, "--time", "9s", "--seed", "3", "--nodes", "1"];
-    let plan = squall.run(&[&words, &faults[..]].concat());
+    let args = ["plan", &file, "--time", "9s", "--seed", "3", "--nodes", "1"];
+    let plan = squall.run(&[&args, &faults[..]].concat());
     let mut plan: Value = serde_json::from_str(&plan.stdout).expect("a plan is JSON");
     // On a busy machine Python needs seconds to start again after the last failure.
     plan["timing"]["recovery_ms"] = 8_000.into();
-    let file = squall.folder().join("plan.json");
+    let file = squall.dir().join("plan.json");
     fs::write(&file, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &file.display().to_string()]);
     Some(run)
@@ -82,13 +82,13 @@ fn run(how: &str) -> Option<Said> {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn sync_and_syncfs_make_the_whole_disk_durable() {
-    let Some(run) = run("here") else { return };
+    let Some(run) = run_with_power_failures("here") else { return };
     assert_eq!(exit_code(&run), 0, "{}", run.text());
 }
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_syncfs_of_another_file_system_makes_nothing_durable() {
-    let Some(run) = run("elsewhere") else { return };
+    let Some(run) = run_with_power_failures("elsewhere") else { return };
     assert_eq!(exit_code(&run), 1, "{}", run.text());
 }

@@ -7,12 +7,13 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::common::{
-    LINES, Squall, exit_code, installed, open_fuse, play, require_python, sandbox_or_skip, skip,
+    LINES_MODULE, Squall, check_installed, exit_code, open_fuse, require_python, run_schedule,
+    sandbox_or_skip, skip,
 };
 
 /// Returns a fixture whose directory holds the files of a `squall init` template, or `None` if the
 /// test must be skipped.
-fn begin(template: &[&str]) -> Option<Squall> {
+fn init_template(template: &[&str]) -> Option<Squall> {
     require_python();
     let squall = sandbox_or_skip()?;
     let written = squall.run(&[&["init"], template].concat());
@@ -22,7 +23,7 @@ fn begin(template: &[&str]) -> Option<Squall> {
 
 #[test]
 fn the_first_two_commands_of_a_newcomer_find_a_bug() {
-    let Some(squall) = begin(&[]) else { return };
+    let Some(squall) = init_template(&[]) else { return };
     let run = squall.run(&["run", "--seed", "4", "--time", "8s", "--faults", "partition"]);
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     assert!(squall.latest().join("report.html").is_file());
@@ -31,8 +32,8 @@ fn the_first_two_commands_of_a_newcomer_find_a_bug() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_store_that_keeps_its_promise_is_valid_whoever_asks_it() {
-    let Some(squall) = begin(&["python"]) else { return };
+fn a_correct_store_is_valid_through_a_client_program() {
+    let Some(squall) = init_template(&["python"]) else { return };
     let run = ["run", "python.toml", "--seed", "4", "--time", "9s", "--faults", "kill"];
     let run = squall.run(&run);
     assert_eq!(exit_code(&run), 0, "{}", run.text());
@@ -41,13 +42,13 @@ fn a_store_that_keeps_its_promise_is_valid_whoever_asks_it() {
 #[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_store_that_talks_to_its_peers_first_and_looks_up_names_is_waited_for() {
-    let Some(squall) = begin(&["python"]) else { return };
-    let text = fs::read_to_string(squall.folder().join("python.toml")).expect("a cluster file");
+    let Some(squall) = init_template(&["python"]) else { return };
+    let text = fs::read_to_string(squall.dir().join("python.toml")).expect("a cluster file");
     let slow = "timeout 2 getent hosts 192.0.2.7; [ $? != 124 ] || exit 7; \
         python3 -m http.server -b $IP 4567 & sleep 6; python3 $FILES";
     assert!(text.contains("\"python3 $FILES"), "the template has changed");
     fs::write(
-        squall.folder().join("slow.toml"),
+        squall.dir().join("slow.toml"),
         text.replace("\"python3 $FILES", &format!("\"{slow}")),
     )
     .expect("a file");
@@ -56,8 +57,8 @@ fn a_store_that_talks_to_its_peers_first_and_looks_up_names_is_waited_for() {
 }
 
 /// Introduces a bug into `client.py` by replacing `from` with `to`.
-fn spoil(folder: &Path, from: &str, to: &str) {
-    let path = folder.join("client.py");
+fn break_client(dir: &Path, from: &str, to: &str) {
+    let path = dir.join("client.py");
     let text = fs::read_to_string(&path).expect("a client");
     assert!(text.contains(from), "the client has changed");
     fs::write(path, text.replace(from, to)).expect("a client");
@@ -65,11 +66,11 @@ fn spoil(folder: &Path, from: &str, to: &str) {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_client_that_calls_a_time_out_a_failure_is_found_and_the_right_one_is_not() {
-    let Some(squall) = begin(&["python"]) else { return };
+fn the_self_test_catches_a_client_that_reports_a_timeout_as_a_failure() {
+    let Some(squall) = init_template(&["python"]) else { return };
     let right = squall.run(&["doctor", "python.toml"]);
     assert_eq!(exit_code(&right), 0, "{}", right.text());
-    spoil(squall.folder(), "{\"unknown\": repr(error)}", "{\"failed\": repr(error)}");
+    break_client(squall.dir(), "{\"unknown\": repr(error)}", "{\"failed\": repr(error)}");
     let wrong = squall.run(&["doctor", "python.toml"]);
     assert_eq!(exit_code(&wrong), 1, "{}", wrong.text());
     assert!(wrong.stdout.contains("stored the value"), "{}", wrong.text());
@@ -77,21 +78,21 @@ fn a_client_that_calls_a_time_out_a_failure_is_found_and_the_right_one_is_not() 
 
 #[test]
 fn a_mistake_in_the_file_or_the_client_is_named_at_once() {
-    let Some(squall) = begin(&["python"]) else { return };
-    let file = squall.folder().join("python.toml");
+    let Some(squall) = init_template(&["python"]) else { return };
+    let file = squall.dir().join("python.toml");
     let text = fs::read_to_string(&file).expect("a cluster file");
-    fs::write(squall.folder().join("typo.toml"), text.replace("run ", "rnu ")).expect("a file");
+    fs::write(squall.dir().join("typo.toml"), text.replace("run ", "rnu ")).expect("a file");
     let typo = squall.run(&["run", "typo.toml"]);
     assert_eq!(exit_code(&typo), 254, "{}", typo.text());
     assert!(typo.stderr.contains("did you mean `run`?"), "{}", typo.text());
-    spoil(squall.folder(), "for line in", "print(\"hello\", flush=True)\nfor line in");
-    let talks = squall.run(&["run", "python.toml", "--seed", "4"]);
-    assert_eq!(exit_code(&talks), 255, "{}", talks.text());
-    assert!(talks.stdout.contains("write logs to standard error"), "{}", talks.text());
+    break_client(squall.dir(), "for line in", "print(\"hello\", flush=True)\nfor line in");
+    let noisy = squall.run(&["run", "python.toml", "--seed", "4"]);
+    assert_eq!(exit_code(&noisy), 255, "{}", noisy.text());
+    assert!(noisy.stdout.contains("write logs to standard error"), "{}", noisy.text());
 }
 
 /// A server that keeps queues and locks in local memory, so two nodes can grant the same lock.
-const SERVICE: &str = r#"
+const QUEUE_LOCK_SERVER: &str = r#"
 import collections, lines
 queues, locks = collections.defaultdict(list), {}
 def answer(request):
@@ -106,7 +107,7 @@ def answer(request):
 lines.serve(7000, answer)
 "#;
 
-const ASKS: &str = r#"
+const QUEUE_LOCK_CLIENT: &str = r#"
 import json, os, socket, sys
 nodes = {}
 for line in sys.stdin:
@@ -121,14 +122,14 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
-    let Some(squall) = begin(&["python"]) else { return };
+fn queues_and_locks_are_checked_against_the_guarantees_of_the_cluster_file() {
+    let Some(squall) = init_template(&["python"]) else { return };
     let write = |name: &str, text: &str| {
-        fs::write(squall.folder().join(name), text).expect("a file of the test");
+        fs::write(squall.dir().join(name), text).expect("a file of the test");
     };
-    write(LINES.0, LINES.1);
-    write("service.py", SERVICE);
-    write("asks.py", ASKS);
+    write(LINES_MODULE.0, LINES_MODULE.1);
+    write("service.py", QUEUE_LOCK_SERVER);
+    write("asks.py", QUEUE_LOCK_CLIENT);
     let file = |only: &str| {
         format!(
             "port = 7000\nrun = \"exec python3 $FILES/service.py\"\nclient = \"{only}python3 asks.py\"\n"
@@ -137,8 +138,8 @@ fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
     write("one.toml", &(file("ONLY=n1 ") + "promises = \"in-order\"\nlease = \"5s\"\n"));
     write("each.toml", &file(""));
     let run = |file: &str, workload: &str| {
-        let words = ["run", file, "--workload", workload, "--seed", "4", "--time", "4s"];
-        squall.run(&[&words[..], &["--faults", "none"]].concat())
+        let args = ["run", file, "--workload", workload, "--seed", "4", "--time", "4s"];
+        squall.run(&[&args[..], &["--faults", "none"]].concat())
     };
     let queue = run("one.toml", "queue");
     assert_eq!(exit_code(&queue), 0, "{}", queue.text());
@@ -153,7 +154,7 @@ fn queues_and_locks_are_judged_by_what_the_cluster_file_promises() {
 }
 
 /// A register server on n1. All other nodes redirect their clients to n1.
-const REDIRECTS: &str = r#"
+const REDIRECTING_SERVER: &str = r#"
 import http.server, os
 held, leads = {}, os.uname().nodename == "n1"
 class Node(http.server.BaseHTTPRequestHandler):
@@ -179,14 +180,14 @@ http.server.ThreadingHTTPServer(("", 7000), Node).serve_forever()
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn clients_go_where_nodes_send_them() {
-    let Some(squall) = begin(&["python"]) else { return };
+fn clients_follow_http_redirects() {
+    let Some(squall) = init_template(&["python"]) else { return };
     let file = "port = 7000\nrun = \"exec python3 $FILES/redirects.py\"\n[http]\nread = \"GET /$KEY\"\nwrite = \"\"\"\nPUT /$KEY\n\n$VALUE\"\"\"\n";
-    for (name, text) in [("redirects.toml", file), ("redirects.py", REDIRECTS)] {
-        fs::write(squall.folder().join(name), text).expect("a file of the test");
+    for (name, text) in [("redirects.toml", file), ("redirects.py", REDIRECTING_SERVER)] {
+        fs::write(squall.dir().join(name), text).expect("a file of the test");
     }
-    let words = ["run", "redirects.toml", "--seed", "4", "--time", "4s", "--faults", "none"];
-    let run = squall.run(&words);
+    let args = ["run", "redirects.toml", "--seed", "4", "--time", "4s", "--faults", "none"];
+    let run = squall.run(&args);
     assert!(matches!(exit_code(&run), 0 | 3), "{}", run.text());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
     let n = |kind: &str| history.matches(&format!("\"type\":\"{kind}\"")).count();
@@ -194,7 +195,7 @@ fn clients_go_where_nodes_send_them() {
 }
 
 /// A client that supports only list transactions and exits on any other request.
-const LISTS_ONLY: &str = r#"
+const LIST_ONLY_CLIENT: &str = r#"
 import json, sys
 lists = {}
 for line in sys.stdin:
@@ -209,13 +210,13 @@ for line in sys.stdin:
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn a_client_that_does_transactions_only_is_told_which_workload_it_is_for() {
-    let Some(squall) = begin(&["python"]) else { return };
-    let file = fs::read_to_string(squall.folder().join("python.toml")).expect("a cluster file");
+fn a_transaction_only_client_fails_with_a_hint_to_use_list_append() {
+    let Some(squall) = init_template(&["python"]) else { return };
+    let file = fs::read_to_string(squall.dir().join("python.toml")).expect("a cluster file");
     let file = file.replace("python3 client.py", "python3 lists.py");
     assert!(file.contains("lists.py"), "the template has changed");
-    for (name, text) in [("lists.toml", &*file), ("lists.py", LISTS_ONLY)] {
-        fs::write(squall.folder().join(name), text).expect("a file of the test");
+    for (name, text) in [("lists.toml", &*file), ("lists.py", LIST_ONLY_CLIENT)] {
+        fs::write(squall.dir().join(name), text).expect("a file of the test");
     }
     let run = squall.run(&["run", "lists.toml", "--seed", "4", "--time", "2s"]);
     assert_eq!(exit_code(&run), 255, "{}", run.text());
@@ -225,10 +226,10 @@ fn a_client_that_does_transactions_only_is_told_which_workload_it_is_for() {
 /// An in-doubt transaction keeps its locks until its coordinator returns, and stays atomic.
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
-    let Some(squall) = begin(&["two-phase"]) else { return };
-    let words = ["run", "two-phase.toml", "--workload", "bank", "--seed", "5", "--time", "10s"];
-    let run = squall.run(&[&words[..], &["--faults", "kill"]].concat());
+fn distributed_transactions_stay_atomic_while_coordinators_are_killed() {
+    let Some(squall) = init_template(&["two-phase"]) else { return };
+    let args = ["run", "two-phase.toml", "--workload", "bank", "--seed", "5", "--time", "10s"];
+    let run = squall.run(&[&args[..], &["--faults", "kill"]].concat());
     assert_ne!(exit_code(&run), 1, "{}", run.text());
     assert!(run.stdout.contains("the bank kept a constant total"), "{}", run.text());
 }
@@ -237,7 +238,7 @@ fn transactions_over_several_nodes_are_whole_while_coordinators_are_killed() {
 /// power failure.
 #[test]
 #[ignore = "slow: runs a real cluster"]
-fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
+fn the_template_stores_exit_on_a_failed_fsync_and_restart() {
     if let Err(error) = open_fuse() {
         return skip(&format!("cannot mount Squall's disks: {error}"));
     }
@@ -247,8 +248,8 @@ fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
         json!({"id": 1, "at_ms": 7_000, "for_ms": 500, "fault": {"power": {"hits": {"one": n1}}}}),
     ];
     for template in ["python", "two-phase"] {
-        let Some(squall) = begin(&[template]) else { return };
-        play(&squall, &format!("{template}.toml"), &["--nodes=1", "--time=12s"], &schedule);
+        let Some(squall) = init_template(&[template]) else { return };
+        run_schedule(&squall, &format!("{template}.toml"), &["--nodes=1", "--time=12s"], &schedule);
         let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
         let has_ended = |line: &str| line.contains(r#""f":"exit""#) && line.contains("status 1");
         assert!(history.lines().any(has_ended), "{template} went on");
@@ -256,7 +257,7 @@ fn the_stores_of_templates_end_at_a_failed_fsync_and_start_again() {
 }
 
 /// A single-node register server behind mutual TLS.
-const SEALED: &str = r#"
+const TLS_SERVER: &str = r#"
 import json, lines, os, ssl
 tls, held = os.environ["TLS"], {}
 if os.path.exists("held"): held = json.load(open("held"))
@@ -273,7 +274,7 @@ def answer(request):
 lines.serve(7000, answer, lambda connection: context.wrap_socket(connection, server_side=True))
 "#;
 
-const SEALED_ASKS: &str = r#"
+const TLS_CLIENT: &str = r#"
 import json, os, socket, ssl, sys
 tls, node = os.environ["TLS"], None
 context = ssl.create_default_context(cafile=tls + "/ca.pem")
@@ -295,22 +296,25 @@ for line in sys.stdin:
 #[test]
 #[ignore = "needs openssl"]
 fn a_certificate_expires_and_is_renewed() {
-    if !installed("openssl", "openssl") {
+    if !check_installed("openssl", "openssl") {
         return;
     }
-    let Some(squall) = begin(&["python"]) else { return };
+    let Some(squall) = init_template(&["python"]) else { return };
     let file = "port = 7000\ntls = true\nrun = \"exec python3 $FILES/sealed.py\"\nclient = \"python3 sealed-asks.py\"\n";
-    for (name, text) in
-        [LINES, ("sealed.toml", file), ("sealed.py", SEALED), ("sealed-asks.py", SEALED_ASKS)]
-    {
-        fs::write(squall.folder().join(name), text).expect("a file of the test");
+    for (name, text) in [
+        LINES_MODULE,
+        ("sealed.toml", file),
+        ("sealed.py", TLS_SERVER),
+        ("sealed-asks.py", TLS_CLIENT),
+    ] {
+        fs::write(squall.dir().join(name), text).expect("a file of the test");
     }
-    let words = ["run", "sealed.toml", "--nodes", "1", "--faults", "certificates", "--seed", "4"];
-    let run = squall.run(&[&words[..], &["--time", "9s"]].concat());
+    let args = ["run", "sealed.toml", "--nodes", "1", "--faults", "certificates", "--seed", "4"];
+    let run = squall.run(&[&args[..], &["--time", "9s"]].concat());
     assert_eq!(exit_code(&run), 0, "{}", run.text());
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
-    for said in ["the node's certificate has expired", "the node's certificate is valid"] {
-        assert!(history.contains(said), "{said}: {}", run.text());
+    for expected in ["the node's certificate has expired", "the node's certificate is valid"] {
+        assert!(history.contains(expected), "{expected}: {}", run.text());
     }
     assert!(history.contains("certificate verify failed"), "clients notice it: {}", run.text());
     let log = fs::read_to_string(squall.latest().join("nodes/n1/log.txt")).expect("a log");

@@ -14,18 +14,18 @@ use serde_json::{Value, json};
 use crate::common::require_python;
 
 /// Returns the path of a client program among the `squall init` templates.
-fn program(name: &str) -> PathBuf {
+fn template_path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/systems/templates").join(name)
 }
 
 /// Returns a client program's response to one operation. `path` is prepended to `PATH`.
-fn answer(program_and_arguments: &[&str], operation: &Value, path: &Path) -> Value {
+fn run_client(program_and_arguments: &[&str], operation: &Value, path: &Path) -> Value {
     let (name, arguments) = program_and_arguments.split_first().expect("a program");
-    let usual = std::env::var("PATH").unwrap_or_default();
+    let inherited_path = std::env::var("PATH").unwrap_or_default();
     let mut client = Command::new("python3")
-        .arg(program(name))
+        .arg(template_path(name))
         .args(arguments)
-        .env("PATH", format!("{}:{usual}", path.display()))
+        .env("PATH", format!("{}:{inherited_path}", path.display()))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
@@ -38,14 +38,14 @@ fn answer(program_and_arguments: &[&str], operation: &Value, path: &Path) -> Val
 
 /// Serves one connection on a background thread. Each test uses its own loopback address, because
 /// the clients connect to the database's standard port.
-fn serve(
+fn serve_one_connection(
     address: &'static str,
-    speak: impl FnOnce(BufReader<TcpStream>, TcpStream) + Send + 'static,
+    handler: impl FnOnce(BufReader<TcpStream>, TcpStream) + Send + 'static,
 ) {
     let listener = TcpListener::bind(address).expect("nobody else has this address");
     thread::spawn(move || {
         let (stream, _) = listener.accept().expect("a client");
-        speak(BufReader::new(stream.try_clone().expect("a second handle")), stream);
+        handler(BufReader::new(stream.try_clone().expect("a second handle")), stream);
     });
 }
 
@@ -56,7 +56,7 @@ fn operation(f: &str, node: &str) -> Value {
 #[test]
 fn a_redis_master_that_became_a_replica_leaves_a_change_unknown() {
     require_python();
-    serve("127.71.0.1:6379", |mut asked, mut answers| {
+    serve_one_connection("127.71.0.1:6379", |mut requests, mut responses| {
         // Each command is recognised by its last argument: the value `7`, then WAIT's 500 ms.
         for (last, reply) in
             [("7", "+OK\r\n"), ("500", "-ERR WAIT cannot be used with replica instances\r\n")]
@@ -64,40 +64,44 @@ fn a_redis_master_that_became_a_replica_leaves_a_change_unknown() {
             let mut line = String::new();
             while line.trim_end() != last {
                 line.clear();
-                assert_ne!(asked.read_line(&mut line).expect("a command"), 0, "it is cut off");
+                assert_ne!(requests.read_line(&mut line).expect("a command"), 0, "it is cut off");
             }
-            answers.write_all(reply.as_bytes()).expect("the client listens");
+            responses.write_all(reply.as_bytes()).expect("the client listens");
         }
     });
-    let said = answer(&["redis-client.py", "2"], &operation("write", "127.71.0.1"), Path::new(""));
-    assert!(said["unknown"].as_str().is_some_and(|why| why.contains("WAIT cannot")), "{said}");
+    let response =
+        run_client(&["redis-client.py", "2"], &operation("write", "127.71.0.1"), Path::new(""));
+    assert!(
+        response["unknown"].as_str().is_some_and(|why| why.contains("WAIT cannot")),
+        "{response}"
+    );
 }
 
 /// Returns the NATS client's response to a read that JetStream fails with error `code`.
 fn nats_read(address: &'static str, code: u32) -> Value {
-    serve(address, move |mut asked, mut answers| {
+    serve_one_connection(address, move |mut requests, mut responses| {
         let mut line = String::new();
         loop {
             line.clear();
-            if asked.read_line(&mut line).expect("a line") == 0 {
+            if requests.read_line(&mut line).expect("a line") == 0 {
                 return;
             }
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
-                ["PING"] => answers.write_all(b"PONG\r\n").expect("the client listens"),
+                ["PING"] => responses.write_all(b"PONG\r\n").expect("the client listens"),
                 ["PUB", _, reply, size] => {
                     let mut body = vec![0; size.parse::<usize>().expect("a size") + 2];
-                    asked.read_exact(&mut body).expect("a body");
+                    requests.read_exact(&mut body).expect("a body");
                     let error = json!({ "error": { "code": 404, "err_code": code } }).to_string();
                     let message = format!("MSG {reply} 1 {}\r\n{error}\r\n", error.len());
-                    answers.write_all(message.as_bytes()).expect("the client listens");
+                    responses.write_all(message.as_bytes()).expect("the client listens");
                 }
                 _ => {}
             }
         }
     });
     let node = address.split(':').next().expect("an address");
-    answer(&["nats-client.py"], &operation("read", node), Path::new(""))
+    run_client(&["nats-client.py"], &operation("read", node), Path::new(""))
 }
 
 #[test]
@@ -111,7 +115,7 @@ fn a_nats_server_that_does_not_know_its_stream_yet_has_not_lost_the_data() {
 
 /// A mock `psql` for a standby that is promoted just after it first rejects a statement. It then
 /// executes statements outside a transaction, and logs each insert to a file.
-const PSQL: &str = r#"#!/usr/bin/env python3
+const MOCK_PSQL: &str = r#"#!/usr/bin/env python3
 import re, sys
 in_block, aborted, refused = False, False, False
 for line in sys.stdin:
@@ -139,18 +143,21 @@ for line in sys.stdin:
 "#;
 
 #[test]
-fn a_transaction_that_a_standby_refuses_is_not_done_in_part_when_it_takes_over() {
+fn a_transaction_that_a_standby_rejects_is_not_half_applied_after_promotion() {
     require_python();
-    let folder = tempfile::tempdir().expect("a folder");
-    let (psql, done) = (folder.path().join("psql"), folder.path().join("done"));
-    fs::write(&psql, PSQL.replace("FILE", &format!("{:?}", done.display().to_string())))
+    let dir = tempfile::tempdir().expect("a folder");
+    let (psql, done) = (dir.path().join("psql"), dir.path().join("done"));
+    fs::write(&psql, MOCK_PSQL.replace("FILE", &format!("{:?}", done.display().to_string())))
         .expect("a program");
     fs::set_permissions(&psql, fs::Permissions::from_mode(0o755)).expect("it may run");
     let transaction = json!({
         "f": "txn", "type": "list", "value": [["r", "x", null], ["append", "x", 1]], "node": "n1",
         "timeout": 5.0,
     });
-    let said = answer(&["postgres-client.py", "ser"], &transaction, folder.path());
-    assert!(said["failed"].as_str().is_some_and(|why| why.contains("hot standby")), "{said}");
+    let response = run_client(&["postgres-client.py", "ser"], &transaction, dir.path());
+    assert!(
+        response["failed"].as_str().is_some_and(|why| why.contains("hot standby")),
+        "{response}"
+    );
     assert!(!done.exists(), "it did: {}", fs::read_to_string(&done).unwrap_or_default());
 }

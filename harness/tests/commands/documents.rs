@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::common::{Squall, exit_code};
 
-fn root() -> PathBuf {
+fn workspace_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
@@ -21,9 +21,9 @@ fn is_name(word: &str) -> bool {
 }
 
 /// Returns the names that `squall list` prints, each the first word of an unindented line.
-fn listed(what: &str) -> BTreeSet<String> {
+fn listed_names(category: &str) -> BTreeSet<String> {
     let squall = Squall::new();
-    let list = squall.run(&["list", what]);
+    let list = squall.run(&["list", category]);
     assert_eq!(exit_code(&list), 0, "{}", list.text());
     let is_heading = |line: &str| line.trim_end().ends_with(':');
     let at_the_margin =
@@ -36,7 +36,7 @@ fn listed(what: &str) -> BTreeSet<String> {
 }
 
 /// Returns the backticked names that stand alone in the first column of a Markdown table.
-fn tabled(text: &str) -> BTreeSet<String> {
+fn table_names(text: &str) -> BTreeSet<String> {
     text.lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` |"))
         .map(|(name, _)| name)
@@ -45,32 +45,33 @@ fn tabled(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-fn compare(what: &str, page: &str) {
-    let (listed, tabled) = (listed(what), tabled(&read(&root().join(page))));
-    assert!(!listed.is_empty(), "`squall list {what}` must name something");
-    let missing: Vec<_> = listed.difference(&tabled).collect();
+fn assert_page_matches_list(category: &str, page: &str) {
+    let (listed, documented) =
+        (listed_names(category), table_names(&read(&workspace_root().join(page))));
+    assert!(!listed.is_empty(), "`squall list {category}` must name something");
+    let missing: Vec<_> = listed.difference(&documented).collect();
     assert!(missing.is_empty(), "{page} has no row for {missing:?}");
-    let unknown: Vec<_> = tabled.difference(&listed).collect();
-    assert!(unknown.is_empty(), "{page} has rows that `squall list {what}` lacks: {unknown:?}");
+    let unknown: Vec<_> = documented.difference(&listed).collect();
+    assert!(unknown.is_empty(), "{page} has rows that `squall list {category}` lacks: {unknown:?}");
 }
 
 #[test]
 fn the_page_on_faults_has_every_fault_and_profile() {
-    compare("faults", "docs/faults.md");
+    assert_page_matches_list("faults", "docs/faults.md");
 }
 
 #[test]
 fn the_page_on_systems_has_every_system() {
-    compare("systems", "docs/systems.md");
+    assert_page_matches_list("systems", "docs/systems.md");
 }
 
 #[test]
 fn the_page_on_clients_has_every_workload() {
-    compare("workloads", "docs/clients.md");
+    assert_page_matches_list("workloads", "docs/clients.md");
 }
 
 /// Returns the targets of Markdown links to local files, without their `#` fragments.
-fn links(text: &str) -> Vec<&str> {
+fn link_targets(text: &str) -> Vec<&str> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     targets
         .filter(|target| !target.contains("://"))
@@ -79,12 +80,12 @@ fn links(text: &str) -> Vec<&str> {
         .collect()
 }
 
-fn pages(folder: &Path) -> Vec<PathBuf> {
+fn markdown_files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("the folder can be read") {
+    for entry in fs::read_dir(dir).expect("the folder can be read") {
         let path = entry.expect("entries can be read").path();
         if path.is_dir() {
-            found.extend(pages(&path));
+            found.extend(markdown_files(&path));
         } else if path.extension().is_some_and(|extension| extension == "md") {
             found.push(path);
         }
@@ -94,14 +95,14 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn links_between_documents_lead_to_files() {
-    let mut documents = pages(&root().join("docs"));
+    let mut documents = markdown_files(&workspace_root().join("docs"));
     assert!(documents.len() > 5, "the test must see the pages: {documents:?}");
-    documents.extend(["README.md", "ARCHITECTURE.md"].map(|name| root().join(name)));
+    documents.extend(["README.md", "ARCHITECTURE.md"].map(|name| workspace_root().join(name)));
     let mut wrong = Vec::new();
     for document in documents {
-        let folder = document.parent().expect("files have folders");
-        for link in links(&read(&document)) {
-            if !folder.join(link).exists() {
+        let dir = document.parent().expect("files have folders");
+        for link in link_targets(&read(&document)) {
+            if !dir.join(link).exists() {
                 wrong.push(format!("{}: {link}", document.display()));
             }
         }

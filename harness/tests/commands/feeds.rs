@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::common::{Said, Squall, exit_code};
+use crate::common::{CapturedOutput, Squall, exit_code};
 
 /// Returns a put of `key` = `value` at `revision`, in the format of etcd's robustness tests.
 fn put(client: u64, key: &str, value: &str, revision: u64) -> Value {
@@ -58,8 +58,8 @@ fn watch(events: &[Value]) -> Value {
 
 /// Runs `squall check` on a report with one writing and one watching client. The JSON is indented,
 /// as etcd's tests save it.
-fn judged(squall: &Squall, watch: &Value) -> Said {
-    let report = squall.folder().join("report");
+fn check_etcd_report(squall: &Squall, watch: &Value) -> CapturedOutput {
+    let report = squall.dir().join("report");
     let client = |number: u32| report.join(format!("client-{number}"));
     let write = |path: &Path, records: &[Value]| {
         fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
@@ -75,20 +75,26 @@ fn judged(squall: &Squall, watch: &Value) -> Said {
 }
 
 #[test]
-fn the_watches_of_a_report_of_etcds_tests_are_judged() {
+fn the_watches_in_an_etcd_robustness_report_are_checked() {
     let squall = Squall::new();
     let events: Vec<Value> =
         (2..6).map(|revision| event("a", &revision.to_string(), revision)).collect();
-    let right = judged(&squall, &watch(&events));
+    let right = check_etcd_report(&squall, &watch(&events));
     assert_eq!(exit_code(&right), 0, "{}", right.text());
     assert!(right.stdout.contains("4 events in 1 subscription"), "{}", right.text());
     assert!(right.stderr.contains("the operations of 1 client"), "{}", right.text());
 
-    let lost = judged(&squall, &watch(&[events[0].clone(), events[1].clone(), events[3].clone()]));
+    let lost = check_etcd_report(
+        &squall,
+        &watch(&[events[0].clone(), events[1].clone(), events[3].clone()]),
+    );
     assert_eq!(exit_code(&lost), 1, "{}", lost.text());
     assert!(lost.stdout.contains("lost `a` = "), "{}", lost.text());
 
-    let back = judged(&squall, &watch(&[events[0].clone(), events[2].clone(), events[1].clone()]));
+    let back = check_etcd_report(
+        &squall,
+        &watch(&[events[0].clone(), events[2].clone(), events[1].clone()]),
+    );
     assert_eq!(exit_code(&back), 1, "{}", back.text());
     assert!(back.stdout.contains("delivered revisions out of order"), "{}", back.text());
 }
@@ -103,16 +109,16 @@ fn feeds_survive_the_binary_form_of_a_history() {
 {"time":14,"type":"feed","process":"w","event":{"key":"a","value":1,"revision":2}}
 {"time":15,"type":"feed","process":"w","event":{"key":"a","value":1,"revision":2}}
 "#;
-    let file = squall.folder().join("history.jsonl");
+    let file = squall.dir().join("history.jsonl");
     fs::write(&file, lines).expect("a file");
     let path = file.to_str().expect("a name");
-    let binary = squall.folder().join("history.sqh");
+    let binary = squall.dir().join("history.sqh");
     fs::write(&binary, squall.run_for_bytes(&["export", path, "--format", "sqh"])).expect("a file");
     for path in [path, binary.to_str().expect("a name")] {
-        let judged = squall.run(&["check", path]);
-        assert_eq!(exit_code(&judged), 1, "{}", judged.text());
-        assert!(judged.stdout.contains("twice within one subscription"), "{}", judged.text());
-        assert!(!judged.stderr.contains("ignored"), "{}", judged.text());
+        let checked = squall.run(&["check", path]);
+        assert_eq!(exit_code(&checked), 1, "{}", checked.text());
+        assert!(checked.stdout.contains("twice within one subscription"), "{}", checked.text());
+        assert!(!checked.stderr.contains("ignored"), "{}", checked.text());
     }
 }
 
@@ -129,21 +135,21 @@ fn write_and_read(header: &str) -> String {
 }
 
 #[test]
-fn an_unknown_promise_is_a_usage_error() {
+fn an_unknown_feed_guarantee_is_a_usage_error() {
     let squall = Squall::new();
     let text = write_and_read(r#"{"squall_history":1,"feeds":"at_least_once"}"#);
-    fs::write(squall.folder().join("history.jsonl"), text).expect("a file");
-    let said = squall.run(&["check", "history.jsonl"]);
-    assert_eq!(exit_code(&said), 254, "{}", said.text());
-    assert!(said.stderr.contains("`at_least_once`"), "{}", said.text());
+    fs::write(squall.dir().join("history.jsonl"), text).expect("a file");
+    let output = squall.run(&["check", "history.jsonl"]);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
+    assert!(output.stderr.contains("`at_least_once`"), "{}", output.text());
 }
 
 #[test]
-fn a_proof_leaves_open_what_it_does_not_cover() {
+fn the_verdict_is_unknown_if_a_proof_does_not_cover_the_whole_history() {
     let squall = Squall::new();
     let plain = write_and_read(r#"{"squall_history":1}"#);
     let feed = r#"{"time":30,"type":"feed","process":"w","event":{"key":"a","value":1}}"#;
-    let doubted = r#"{"time":30,"type":"invoke","process":0,"f":"write","key":"a","value":2}
+    let mismatched = r#"{"time":30,"type":"invoke","process":0,"f":"write","key":"a","value":2}
 {"time":31,"type":"ok","process":0,"f":"write","key":"a","value":3}"#;
     let parts = json!([
         { "workload": "register", "seats": [[0, 2]] },
@@ -153,16 +159,16 @@ fn a_proof_leaves_open_what_it_does_not_cover() {
         write_and_read(&json!({ "squall_history": 1, "seats": 3, "parts": parts }).to_string());
     let addition = r#"{"time":30,"type":"invoke","process":2,"f":"add","key":"s","value":2}
 {"time":31,"type":"ok","process":2,"f":"add","key":"s","value":2}"#;
-    for (text, code, words) in [
+    for (text, code, expected) in [
         (plain.clone(), 0, "PROVED VALID"),
         (format!("{plain}{feed}\n"), 2, "not covered by the proof: change feeds"),
-        (format!("{plain}{doubted}\n"), 2, "line 7"),
+        (format!("{plain}{mismatched}\n"), 2, "line 7"),
         (format!("{mixed}{addition}\n"), 2, "not covered by the proof: the workload set"),
     ] {
-        fs::write(squall.folder().join("history.jsonl"), text).expect("a file");
+        fs::write(squall.dir().join("history.jsonl"), text).expect("a file");
         squall.run(&["check", "history.jsonl", "--proof", "proof.jsonl"]);
-        let said = squall.run(&["check", "history.jsonl", "--verify", "proof.jsonl"]);
-        assert_eq!(exit_code(&said), code, "{}", said.text());
-        assert!(said.stdout.contains(words), "{}", said.text());
+        let output = squall.run(&["check", "history.jsonl", "--verify", "proof.jsonl"]);
+        assert_eq!(exit_code(&output), code, "{}", output.text());
+        assert!(output.stdout.contains(expected), "{}", output.text());
     }
 }

@@ -12,24 +12,24 @@ const QUEUE: &str = r#"{"my_clock":1,"type":"INVOKE","client":"a","op":"push","v
 "#;
 
 /// Extracts the `--fields` value that an error message suggests.
-fn asked(text: &str) -> String {
+fn suggested_fields(text: &str) -> String {
     let (_, option) = text.split_once("type `--fields ").unwrap_or_else(|| panic!("{text}"));
     option.split('`').next().expect("a text has a part").to_owned()
 }
 
 #[test]
-fn what_is_asked_can_be_pasted_until_the_file_is_read() {
+fn pasting_the_suggested_fields_options_makes_the_file_readable() {
     let squall = Squall::new();
-    let file = squall.folder().join("queue.jsonl");
+    let file = squall.dir().join("queue.jsonl");
     fs::write(&file, QUEUE).unwrap();
     let path = file.to_str().unwrap();
     let first = squall.run(&["check", path]);
     assert_eq!(exit_code(&first), 254, "{}", first.text());
-    let clock = asked(&first.stderr);
+    let clock = suggested_fields(&first.stderr);
     assert_eq!(clock, "time=my_clock");
     let second = squall.run(&["check", path, "--fields", &clock]);
     assert_eq!(exit_code(&second), 254, "{}", second.text());
-    let all = asked(&second.stderr);
+    let all = suggested_fields(&second.stderr);
     assert_eq!(all, "time=my_clock,dequeue=pop,enqueue=push");
     let checked = squall.run(&["check", path, "--fields", &all]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());

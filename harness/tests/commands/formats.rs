@@ -5,14 +5,14 @@ use std::fs;
 
 use crate::common::{Squall, exit_code};
 
-const STALE: &str = "[{:process 0 :type :invoke :f :write :value [:k 3]} {:process 0 :type :ok :f :write :value [:k 3]}
+const STALE_READ_EDN: &str = "[{:process 0 :type :invoke :f :write :value [:k 3]} {:process 0 :type :ok :f :write :value [:k 3]}
  {:process 1 :type :invoke :f :read :value [:k nil]} {:process 1 :type :ok :f :read :value [:k nil]}]";
 
 #[test]
-fn a_foreign_history_is_judged_and_its_export_too() {
+fn an_edn_history_and_its_export_get_the_same_verdict() {
     let squall = Squall::new();
-    let file = squall.folder().join("history.edn");
-    fs::write(&file, STALE).unwrap();
+    let file = squall.dir().join("history.edn");
+    fs::write(&file, STALE_READ_EDN).unwrap();
     let path = file.to_str().unwrap();
     let checked = squall.run(&["check", path]);
     assert_eq!(exit_code(&checked), 1, "{}", checked.text());
@@ -26,7 +26,7 @@ fn a_foreign_history_is_judged_and_its_export_too() {
     let exported = squall.run(&["export", path, "--format", "edn"]);
     assert_eq!(exit_code(&exported), 0, "{}", exported.text());
     assert!(exported.stdout.starts_with("{:index 0, "), "{}", exported.text());
-    let again = squall.folder().join("again.edn");
+    let again = squall.dir().join("again.edn");
     fs::write(&again, &exported.stdout).unwrap();
     let checked = squall.run(&[
         "check",
@@ -45,9 +45,9 @@ fn a_foreign_history_is_judged_and_its_export_too() {
 }
 
 #[test]
-fn a_file_that_is_broken_is_a_usage_error_with_its_place() {
+fn a_malformed_file_is_a_usage_error_with_line_and_column() {
     let squall = Squall::new();
-    let file = squall.folder().join("broken.edn");
+    let file = squall.dir().join("broken.edn");
     fs::write(&file, "{:process 0 :type :invoke :f :read}\n{:process 0 :type :invoke :f :read}")
         .unwrap();
     let checked = squall.run(&["check", file.to_str().unwrap()]);
@@ -59,17 +59,17 @@ fn a_file_that_is_broken_is_a_usage_error_with_its_place() {
 }
 
 #[test]
-fn what_is_judged_is_not_overwritten_and_what_edn_cannot_say_is_not_exported() {
+fn the_input_is_never_overwritten_and_a_lossy_edn_export_is_refused() {
     let squall = Squall::new();
-    let file = squall.folder().join("history.edn");
-    fs::write(&file, STALE).unwrap();
+    let file = squall.dir().join("history.edn");
+    fs::write(&file, STALE_READ_EDN).unwrap();
     let path = file.to_str().unwrap();
     for flag in ["--proof", "--picture"] {
         let checked = squall.run(&["check", path, flag, path]);
         assert_eq!(exit_code(&checked), 254, "{}", checked.text());
-        assert_eq!(fs::read_to_string(&file).unwrap(), STALE);
+        assert_eq!(fs::read_to_string(&file).unwrap(), STALE_READ_EDN);
     }
-    let mixed = squall.folder().join("mixed.jsonl");
+    let mixed = squall.dir().join("mixed.jsonl");
     let lines = [
         r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"y","value":2}"#,
         r#"{"time":2,"type":"ok","process":0,"f":"write","key":"y","value":2}"#,
@@ -83,26 +83,30 @@ fn what_is_judged_is_not_overwritten_and_what_edn_cannot_say_is_not_exported() {
 }
 
 /// Asserts that `squall check` prints the same for both files, apart from the file name.
-fn check_same(squall: &Squall, one: &str, other: &str) {
-    let [one_said, other_said] = [one, other].map(|path| squall.run(&["check", path, "--numbers"]));
+fn assert_same_check_output(squall: &Squall, one: &str, other: &str) {
+    let [one_output, other_output] =
+        [one, other].map(|path| squall.run(&["check", path, "--numbers"]));
     assert_eq!(
-        exit_code(&one_said),
-        exit_code(&other_said),
+        exit_code(&one_output),
+        exit_code(&other_output),
         "{}{}",
-        one_said.text(),
-        other_said.text()
+        one_output.text(),
+        other_output.text()
     );
-    assert_eq!(one_said.stdout, other_said.stdout.replace(other, one));
-    assert_eq!(untimed(&one_said.stderr), untimed(&other_said.stderr).replace(other, one));
+    assert_eq!(one_output.stdout, other_output.stdout.replace(other, one));
+    assert_eq!(
+        strip_elapsed_time(&one_output.stderr),
+        strip_elapsed_time(&other_output.stderr).replace(other, one)
+    );
 }
 
 /// Removes the line with the elapsed time, which differs between invocations.
-fn untimed(text: &str) -> String {
+fn strip_elapsed_time(text: &str) -> String {
     let lines = text.lines().filter(|line| !line.starts_with("checked in "));
     lines.fold(String::new(), |text, line| text + line + "\n")
 }
 
-const LOST: &str = r#"{"squall_history":1,"run":"r","seed":7}
+const LOST_WRITE_HISTORY: &str = r#"{"squall_history":1,"run":"r","seed":7}
 {"index":0,"time":10,"type":"invoke","process":0,"f":"write","key":"k","value":3,"node":"n1"}
 {"index":1,"time":20,"type":"ok","process":0,"f":"write","key":"k","value":3,"node":"n1"}
 {"index":2,"time":21,"type":"info","process":"nemesis","f":"partition","value":{"id":1,"stage":"asked"}}
@@ -111,44 +115,44 @@ const LOST: &str = r#"{"squall_history":1,"run":"r","seed":7}
 {"index":5,"time":50,"type":"invoke","process":1,"f":"re"#;
 
 #[test]
-fn a_binary_history_is_judged_as_its_lines_to_the_byte() {
+fn a_binary_history_gives_the_same_output_as_its_json_lines() {
     let squall = Squall::new();
-    let lines = squall.folder().join("history.jsonl");
-    fs::write(&lines, LOST).unwrap();
+    let lines = squall.dir().join("history.jsonl");
+    fs::write(&lines, LOST_WRITE_HISTORY).unwrap();
     let lines = lines.to_str().unwrap();
-    let binary = squall.folder().join("history.sqh");
+    let binary = squall.dir().join("history.sqh");
     fs::write(&binary, squall.run_for_bytes(&["export", lines, "--format", "sqh"])).unwrap();
-    check_same(&squall, lines, binary.to_str().unwrap());
+    assert_same_check_output(&squall, lines, binary.to_str().unwrap());
 }
 
 #[test]
-fn a_run_is_judged_by_its_lines_whatever_stands_beside_them() {
+fn a_run_is_checked_from_its_json_lines_even_if_a_binary_history_exists() {
     let squall = Squall::new();
-    let folder = squall.folder().join("a-run");
-    fs::create_dir(&folder).unwrap();
-    fs::write(folder.join("history.jsonl"), LOST).unwrap();
-    let path = folder.to_str().unwrap();
+    let dir = squall.dir().join("a-run");
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("history.jsonl"), LOST_WRITE_HISTORY).unwrap();
+    let path = dir.to_str().unwrap();
     let bytes = squall.run_for_bytes(&["export", path, "--format", "sqh"]);
-    fs::write(folder.join("history.sqh"), &bytes).unwrap();
+    fs::write(dir.join("history.sqh"), &bytes).unwrap();
     assert_eq!(exit_code(&squall.run(&["check", path])), 1);
     // Edit the JSON lines so that the read observes the lost write.
-    let mended = LOST.replace(
+    let fixed = LOST_WRITE_HISTORY.replace(
         r#""f":"read","key":"k","value":null,"node":"n2"}
 {"index":5"#,
         r#""f":"read","key":"k","value":3,"node":"n2"}
 {"index":5"#,
     );
-    assert_ne!(mended, LOST);
-    fs::write(folder.join("history.jsonl"), mended).unwrap();
-    for beside in [&bytes[..], &bytes[..bytes.len() / 2], b""] {
-        fs::write(folder.join("history.sqh"), beside).unwrap();
+    assert_ne!(fixed, LOST_WRITE_HISTORY);
+    fs::write(dir.join("history.jsonl"), fixed).unwrap();
+    for binary in [&bytes[..], &bytes[..bytes.len() / 2], b""] {
+        fs::write(dir.join("history.sqh"), binary).unwrap();
         let checked = squall.run(&["check", path]);
         assert_ne!(exit_code(&checked), 1, "{}", checked.text());
         assert_ne!(exit_code(&checked), 254, "{}", checked.text());
     }
     // A damaged binary history is refused when it is named directly.
-    fs::write(folder.join("history.sqh"), &bytes[..bytes.len() / 2]).unwrap();
-    let refused = squall.run(&["check", folder.join("history.sqh").to_str().unwrap()]);
+    fs::write(dir.join("history.sqh"), &bytes[..bytes.len() / 2]).unwrap();
+    let refused = squall.run(&["check", dir.join("history.sqh").to_str().unwrap()]);
     assert_eq!(exit_code(&refused), 254, "{}", refused.text());
     assert!(
         refused.stderr.contains("use the JSON lines file that it was created from"),
@@ -167,22 +171,22 @@ fn edn(rows: &[(u64, &str, &str, &str)]) -> String {
 }
 
 #[test]
-fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
+fn jepsens_workloads_are_checked_by_an_inferred_model_that_is_printed() {
     let squall = Squall::new();
     let check = |name: &str, text: String, code: i32, model: &str, sentence: &str| {
-        let file = squall.folder().join(format!("{name}.edn"));
+        let file = squall.dir().join(format!("{name}.edn"));
         fs::write(&file, text).unwrap();
         let checked = squall.run(&["check", file.to_str().unwrap()]);
         assert_eq!(exit_code(&checked), code, "{name}: {}", checked.text());
         let guess = format!("checked as {model} (`--model {model}`)");
-        for words in [&guess, "assuming that values are", "`--format edn`"] {
-            assert!(checked.stderr.contains(words), "{name}, `{words}`: {}", checked.text());
+        for expected in [&guess, "assuming that values are", "`--format edn`"] {
+            assert!(checked.stderr.contains(expected), "{name}, `{expected}`: {}", checked.text());
         }
         assert!(checked.stdout.contains(sentence), "{name}: {}", checked.text());
     };
     // The isolation level is unknown unless `--model kv` or `--level` requires the strictest.
     let isolation = |name: &str, text: String, code: i32, sentence: &str| {
-        let file = squall.folder().join(format!("{name}.edn"));
+        let file = squall.dir().join(format!("{name}.edn"));
         fs::write(&file, text).unwrap();
         let file = file.to_str().unwrap();
         let checked = squall.run(&["check", file]);
@@ -257,9 +261,9 @@ fn jepsens_workloads_are_judged_by_their_models_and_the_guess_is_printed() {
 }
 
 #[test]
-fn what_a_register_holds_at_first_is_said_by_a_flag() {
+fn the_init_flag_sets_the_initial_value_of_a_register() {
     let squall = Squall::new();
-    let file = squall.folder().join("initial.edn");
+    let file = squall.dir().join("initial.edn");
     fs::write(
         &file,
         edn(&[
@@ -271,9 +275,9 @@ fn what_a_register_holds_at_first_is_said_by_a_flag() {
     )
     .unwrap();
     let path = file.to_str().unwrap();
-    let unsaid = squall.run(&["check", path]);
-    assert_eq!(exit_code(&unsaid), 2, "{}", unsaid.text());
-    assert!(unsaid.stdout.contains("valid with `--init 0`"), "{}", unsaid.text());
+    let without_init = squall.run(&["check", path]);
+    assert_eq!(exit_code(&without_init), 2, "{}", without_init.text());
+    assert!(without_init.stdout.contains("valid with `--init 0`"), "{}", without_init.text());
     assert_eq!(exit_code(&squall.run(&["check", path, "--init", "0"])), 0);
     assert_eq!(exit_code(&squall.run(&["check", path, "--init", "1"])), 1);
     assert_eq!(exit_code(&squall.run(&["check", path, "--init", "(("])), 254);
@@ -282,15 +286,15 @@ fn what_a_register_holds_at_first_is_said_by_a_flag() {
 #[test]
 fn a_number_and_its_text_may_be_one_value_for_every_kind_of_object() {
     let squall = Squall::new();
-    let judged = |[write, told, read, seen]: [&str; 4], more: &str| {
+    let check = |[write, written, read, seen]: [&str; 4], more: &str| {
         let text = format!(
-            r#"{{"process":0,"type":"invoke","f":"{write}","value":{told},"time":10}}
-{{"process":0,"type":"ok","f":"{write}","value":{told},"time":20}}
+            r#"{{"process":0,"type":"invoke","f":"{write}","value":{written},"time":10}}
+{{"process":0,"type":"ok","f":"{write}","value":{written},"time":20}}
 {{"process":1,"type":"invoke","f":"{read}","value":null,"time":30}}
 {{"process":1,"type":"ok","f":"{read}","value":{seen},"time":40}}
 {more}"#
         );
-        fs::write(squall.folder().join("spelled.jsonl"), text).expect("a file");
+        fs::write(squall.dir().join("spelled.jsonl"), text).expect("a file");
         squall.run(&["check", "spelled.jsonl", "--init", "nil"])
     };
     for one in [
@@ -303,7 +307,7 @@ fn a_number_and_its_text_may_be_one_value_for_every_kind_of_object() {
         ["enqueue", "7", "dequeue", r#""7""#],
         ["enqueue", r#""7""#, "dequeue", "7"],
     ] {
-        let checked = judged(one, "");
+        let checked = check(one, "");
         assert_eq!(exit_code(&checked), 2, "{one:?} {}", checked.text());
         assert!(checked.stdout.contains("--values exact"), "{one:?} {}", checked.text());
     }
@@ -311,7 +315,7 @@ fn a_number_and_its_text_may_be_one_value_for_every_kind_of_object() {
     let text = r#"{"process":1,"type":"invoke","f":"read","value":null,"time":50}
 {"process":1,"type":"ok","f":"read","value":"7","time":60}
 "#;
-    let checked = judged(["write", r#""7""#, "read", "7"], text);
+    let checked = check(["write", r#""7""#, "read", "7"], text);
     assert_eq!(exit_code(&checked), 1, "{}", checked.text());
 }
 
@@ -336,13 +340,13 @@ fn hostile_files_end_in_a_verdict_or_a_usage_error_under_every_model() {
         let line = |time: u64, kind: &str, f: &str| {
             format!(r#"{{"time":{time},"type":"{kind}","process":0,"f":"{f}","value":{value}}}"#)
         };
-        let of =
+        let operation =
             |f: &str, at: u64| format!("{}\n{}\n", line(at, "invoke", f), line(at + 1, "ok", f));
         let fs = [
             "add", "inc", "dec", "read", "enqueue", "dequeue", "acquire", "release", "txn", "cas",
             "write", "contains", "remove",
         ];
-        (0..).step_by(2).zip(fs).map(|(at, f)| of(f, at)).collect::<String>()
+        (0..).step_by(2).zip(fs).map(|(at, f)| operation(f, at)).collect::<String>()
     };
     let mut files: Vec<String> = odd_values.iter().map(|value| odd(value)).collect();
     files.extend([
@@ -354,7 +358,7 @@ fn hostile_files_end_in_a_verdict_or_a_usage_error_under_every_model() {
         ":a".repeat(10_000),
     ]);
     for (number, text) in files.iter().enumerate() {
-        let file = squall.folder().join(format!("hostile{number}"));
+        let file = squall.dir().join(format!("hostile{number}"));
         fs::write(&file, text).unwrap();
         for model in ["register", "cas-register", "kv", "counter", "set", "queue", "mutex"] {
             let checked = squall.run(&["check", file.to_str().unwrap(), "--model", model]);
@@ -380,7 +384,7 @@ fn the_example_of_the_manual_is_a_history() {
     let (_, example) = manual.split_once("```json\n").unwrap();
     let (example, _) = example.split_once("```").unwrap();
     let squall = Squall::new();
-    let file = squall.folder().join("example.jsonl");
+    let file = squall.dir().join("example.jsonl");
     fs::write(&file, example).unwrap();
     let checked = squall.run(&["check", file.to_str().unwrap()]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());

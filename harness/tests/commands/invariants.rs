@@ -4,14 +4,14 @@
 use std::fs;
 use std::path::PathBuf;
 
-use crate::common::{Said, Squall, exit_code};
+use crate::common::{CapturedOutput, Squall, exit_code};
 use serde_json::{Value, json};
 
 /// An operation as `(function, argument, result)`. Rows run sequentially, 1 ms each.
-type Row = (&'static str, Value, Value);
+type SequentialOp = (&'static str, Value, Value);
 
 /// Returns each model with a valid history, an invalid one and the expected violation message.
-fn cases() -> Vec<(&'static str, Vec<Row>, Vec<Row>, &'static str)> {
+fn cases() -> Vec<(&'static str, Vec<SequentialOp>, Vec<SequentialOp>, &'static str)> {
     let null = || Value::Null;
     let enqueue = |value: u32| ("enqueue", json!(value), json!(value));
     let fork = |x: Value, y: Value| ("read", null(), json!([["r", "x", x], ["r", "y", y]]));
@@ -86,82 +86,88 @@ fn cases() -> Vec<(&'static str, Vec<Row>, Vec<Row>, &'static str)> {
     ]
 }
 
-fn lines(rows: &[Row]) -> String {
-    let events = (0_u64..).zip(rows).flat_map(|(place, (f, argument, seen))| {
+fn to_json_lines(rows: &[SequentialOp]) -> String {
+    let events = (0_u64..).zip(rows).flat_map(|(index, (f, argument, result))| {
         let line = |half: u64, kind: &str, value: &Value| {
-            json!({"time": (2 * place + half) * 1_000_000, "type": kind, "process": place, "f": f, "value": value}).to_string()
+            json!({"time": (2 * index + half) * 1_000_000, "type": kind, "process": index, "f": f, "value": value}).to_string()
         };
-        [line(0, "invoke", argument), line(1, "ok", seen)]
+        [line(0, "invoke", argument), line(1, "ok", result)]
     });
     events.map(|line| line + "\n").collect()
 }
 
-struct Checker {
+struct InvariantFixture {
     squall: Squall,
 }
 
-impl Checker {
-    fn file(&self, name: &str, rows: &[Row]) -> PathBuf {
-        let path = self.squall.folder().join(name);
-        fs::write(&path, lines(rows)).expect("the file can be saved");
+impl InvariantFixture {
+    fn write_history(&self, name: &str, rows: &[SequentialOp]) -> PathBuf {
+        let path = self.squall.dir().join(name);
+        fs::write(&path, to_json_lines(rows)).expect("the file can be saved");
         path
     }
 
     #[track_caller]
-    fn ends(&self, arguments: &[&str], code: i32, words: &[&str]) -> Said {
-        let said = self.squall.run(arguments);
-        assert_eq!(exit_code(&said), code, "{arguments:?}: {}", said.text());
-        for word in words {
+    fn assert_exit(&self, arguments: &[&str], code: i32, expected: &[&str]) -> CapturedOutput {
+        let output = self.squall.run(arguments);
+        assert_eq!(exit_code(&output), code, "{arguments:?}: {}", output.text());
+        for fragment in expected {
             assert!(
-                said.text().contains(word),
-                "{arguments:?} should say `{word}`: {}",
-                said.text()
+                output.text().contains(fragment),
+                "{arguments:?} should say `{fragment}`: {}",
+                output.text()
             );
         }
-        said
+        output
     }
 }
 
 #[test]
-fn every_model_has_its_verdicts_and_words() {
-    let checker = Checker { squall: Squall::new() };
+fn every_model_gives_the_expected_verdicts_and_messages() {
+    let checker = InvariantFixture { squall: Squall::new() };
     for (model, good, bad, sentence) in cases() {
-        let (good, bad) = (checker.file("good.jsonl", &good), checker.file("bad.jsonl", &bad));
+        let (good, bad) =
+            (checker.write_history("good.jsonl", &good), checker.write_history("bad.jsonl", &bad));
         let (good, bad) = (good.display().to_string(), bad.display().to_string());
-        let said = checker.ends(&["check", &good, "--model", model], 0, &["VALID"]);
-        assert!(!said.text().contains("linearizable"), "{}", said.text());
-        let said = checker.ends(
+        let output = checker.assert_exit(&["check", &good, "--model", model], 0, &["VALID"]);
+        assert!(!output.text().contains("linearizable"), "{}", output.text());
+        let output = checker.assert_exit(
             &["check", &bad, "--model", model],
             1,
             &["INVALID  the ", sentence, "counterexample: "],
         );
-        assert!(!said.text().contains("linearizable"), "{}", said.text());
-        checker.ends(&["export", &bad], 0, &[]);
+        assert!(!output.text().contains("linearizable"), "{}", output.text());
+        checker.assert_exit(&["export", &bad], 0, &[]);
     }
 }
 
 #[test]
-fn a_run_folder_gets_a_witness_that_is_invalid_by_itself() {
-    let checker = Checker { squall: Squall::new() };
+fn a_run_directory_gets_a_witness_that_is_invalid_by_itself() {
+    let checker = InvariantFixture { squall: Squall::new() };
     for (model, _, bad, sentence) in cases() {
-        let folder = checker.squall.folder().join(format!("run-{model}"));
-        fs::create_dir(&folder).expect("a folder can be made");
-        fs::write(folder.join("history.jsonl"), lines(&bad)).expect("the history can be saved");
-        checker.ends(&["check", &folder.display().to_string(), "--model", model], 1, &[sentence]);
-        let witness = folder.join("witness.jsonl").display().to_string();
-        checker.ends(&["check", &witness, "--model", model], 1, &[sentence]);
-        let page = fs::read_to_string(folder.join("witness.html")).expect("there is a picture");
+        let dir = checker.squall.dir().join(format!("run-{model}"));
+        fs::create_dir(&dir).expect("a folder can be made");
+        fs::write(dir.join("history.jsonl"), to_json_lines(&bad))
+            .expect("the history can be saved");
+        checker.assert_exit(
+            &["check", &dir.display().to_string(), "--model", model],
+            1,
+            &[sentence],
+        );
+        let witness = dir.join("witness.jsonl").display().to_string();
+        checker.assert_exit(&["check", &witness, "--model", model], 1, &[sentence]);
+        let page = fs::read_to_string(dir.join("witness.html")).expect("there is a picture");
         assert!(page.contains(sentence) && !page.contains("linearizable"), "{page}");
     }
 }
 
 #[test]
-fn there_is_no_order_to_prove() {
-    let checker = Checker { squall: Squall::new() };
+fn a_proof_is_refused_for_a_model_without_a_linearisation() {
+    let checker = InvariantFixture { squall: Squall::new() };
     let (model, good, ..) = cases().swap_remove(0);
-    let good = checker.file("good.jsonl", &good).display().to_string();
-    let proof = checker.squall.folder().join("proof.jsonl");
+    let good = checker.write_history("good.jsonl", &good).display().to_string();
+    let proof = checker.squall.dir().join("proof.jsonl");
     let arguments = ["check", &good, "--model", model, "--proof", &proof.display().to_string()];
-    checker.ends(&arguments, 254, &["`--proof`", "`unordered-queue`"]);
+    checker.assert_exit(&arguments, 254, &["`--proof`", "`unordered-queue`"]);
     assert!(!proof.exists());
 }

@@ -4,15 +4,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::common::{Said, Squall, exit_code};
+use crate::common::{CapturedOutput, Squall, exit_code};
 use serde_json::{Value, json};
 
 /// An operation as `(process, function, argument, invoked_ms, completed_ms, result)`.
-type Row = (u64, &'static str, Value, u64, u64, Value);
+type TimedOpRow = (u64, &'static str, Value, u64, u64, Value);
 
-fn lines(key: Option<&str>, rows: &[Row]) -> String {
+fn to_json_lines(key: Option<&str>, rows: &[TimedOpRow]) -> String {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
-    for (process, f, argument, invoked, returned, seen) in rows {
+    for (process, f, argument, invoked, returned, result) in rows {
         let line = |time_ms: &u64, kind: &str, value: &Value| {
             let mut line = json!({"time": time_ms * 1_000_000, "type": kind, "process": process, "f": f, "value": value});
             if let Some(key) = key {
@@ -21,7 +21,7 @@ fn lines(key: Option<&str>, rows: &[Row]) -> String {
             line.to_string()
         };
         events.push((*invoked, false, line(invoked, "invoke", argument)));
-        events.push((*returned, true, line(returned, "ok", seen)));
+        events.push((*returned, true, line(returned, "ok", result)));
     }
     events.sort();
     events.into_iter().map(|(.., line)| line + "\n").collect()
@@ -30,8 +30,8 @@ fn lines(key: Option<&str>, rows: &[Row]) -> String {
 /// Returns each model with a valid history, an invalid one and the expected violation message.
 fn cases() -> Vec<(&'static str, String, String, &'static str)> {
     let null = || Value::Null;
-    let case = |model, good: &[Row], bad: &[Row], said| {
-        (model, lines(Some("k"), good), lines(Some("k"), bad), said)
+    let case = |model, good: &[TimedOpRow], bad: &[TimedOpRow], message| {
+        (model, to_json_lines(Some("k"), good), to_json_lines(Some("k"), bad), message)
     };
     let txn = |process, parts: Value, at| (process, "txn", parts.clone(), at, at + 10, parts);
     vec![
@@ -73,14 +73,14 @@ fn cases() -> Vec<(&'static str, String, String, &'static str)> {
         ),
         (
             "kv",
-            lines(
+            to_json_lines(
                 None,
                 &[
                     txn(1, json!([["w", "x", 1], ["w", "y", 1]]), 0),
                     txn(2, json!([["r", "x", 1], ["r", "y", 1]]), 20),
                 ],
             ),
-            lines(
+            to_json_lines(
                 None,
                 &[
                     txn(1, json!([["w", "x", 1], ["w", "y", 1]]), 0),
@@ -92,49 +92,60 @@ fn cases() -> Vec<(&'static str, String, String, &'static str)> {
     ]
 }
 
-fn has_guess(said: &Said) -> bool {
-    said.stderr.contains("inferred") || said.stderr.contains("assuming")
+fn reports_inference(output: &CapturedOutput) -> bool {
+    output.stderr.contains("inferred") || output.stderr.contains("assuming")
 }
 
-struct Checker {
+struct ModelFixture {
     squall: Squall,
 }
 
-impl Checker {
-    fn new() -> Checker {
-        Checker { squall: Squall::new() }
+impl ModelFixture {
+    fn new() -> ModelFixture {
+        ModelFixture { squall: Squall::new() }
     }
 
-    fn file(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.squall.folder().join(name);
+    fn write_file(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.squall.dir().join(name);
         fs::write(&path, text).expect("the file can be saved");
         path
     }
 
-    fn check(&self, path: &Path, more: &[&str]) -> Said {
+    fn check(&self, path: &Path, options: &[&str]) -> CapturedOutput {
         let path = path.display().to_string();
-        self.squall.run(&[&["check", &path], more].concat())
+        self.squall.run(&[&["check", &path], options].concat())
     }
 
     #[track_caller]
-    fn ends(&self, path: &Path, more: &[&str], code: i32, words: &[&str]) -> Said {
-        let said = self.check(path, more);
-        assert_eq!(exit_code(&said), code, "{more:?}: {}", said.text());
-        for word in words {
-            assert!(said.text().contains(word), "{more:?} should say `{word}`: {}", said.text());
+    fn assert_exit(
+        &self,
+        path: &Path,
+        options: &[&str],
+        code: i32,
+        expected: &[&str],
+    ) -> CapturedOutput {
+        let output = self.check(path, options);
+        assert_eq!(exit_code(&output), code, "{options:?}: {}", output.text());
+        for fragment in expected {
+            assert!(
+                output.text().contains(fragment),
+                "{options:?} should say `{fragment}`: {}",
+                output.text()
+            );
         }
-        said
+        output
     }
 }
 
 #[test]
-fn every_model_judges_by_flag_and_by_guess() {
-    let checker = Checker::new();
+fn every_model_can_be_selected_by_flag_or_inferred() {
+    let checker = ModelFixture::new();
     for (model, good, bad, sentence) in cases() {
-        let (good, bad) = (checker.file("good.jsonl", &good), checker.file("bad.jsonl", &bad));
-        let named = checker.ends(&good, &["--model", model], 0, &["VALID"]);
-        assert!(!has_guess(&named), "{}", named.text());
-        checker.ends(
+        let (good, bad) =
+            (checker.write_file("good.jsonl", &good), checker.write_file("bad.jsonl", &bad));
+        let named = checker.assert_exit(&good, &["--model", model], 0, &["VALID"]);
+        assert!(!reports_inference(&named), "{}", named.text());
+        checker.assert_exit(
             &bad,
             &["--model", model],
             1,
@@ -142,12 +153,12 @@ fn every_model_judges_by_flag_and_by_guess() {
         );
         if model == "kv" {
             // Without a declared isolation level, the verdict on transactions is unknown.
-            checker.ends(&bad, &[], 2, &["read skew", "--level"]);
+            checker.assert_exit(&bad, &[], 2, &["read skew", "--level"]);
             continue;
         }
         // An inferred queue may not guarantee FIFO order, and an inferred lock may expire.
         let code = if matches!(model, "queue" | "mutex") { 2 } else { 1 };
-        let guessed = checker.ends(&bad, &[], code, &[sentence]);
+        let guessed = checker.assert_exit(&bad, &[], code, &[sentence]);
         assert!(
             guessed.stderr.contains(&format!("checked as {model} (`--model {model}`)")),
             "{}",
@@ -155,56 +166,61 @@ fn every_model_judges_by_flag_and_by_guess() {
         );
     }
     let (_, good, ..) = cases().swap_remove(2);
-    let good = checker.file("good.jsonl", &good);
-    checker.ends(
+    let good = checker.write_file("good.jsonl", &good);
+    checker.assert_exit(
         &good,
         &["--model", "fifo-queue"],
         0,
         &["the queue is linearizable (algorithm: aspects)"],
     );
-    checker.ends(&good, &["--model", "stack"], 254, &["stack", "queue"]);
-    checker.ends(&good, &["--model", "register"], 2, &["UNKNOWN", "line 1"]);
-    checker.ends(&good, &["--numbers"], 0, &["checked as queue: 1 object (algorithm: aspects)"]);
+    checker.assert_exit(&good, &["--model", "stack"], 254, &["stack", "queue"]);
+    checker.assert_exit(&good, &["--model", "register"], 2, &["UNKNOWN", "line 1"]);
+    checker.assert_exit(
+        &good,
+        &["--numbers"],
+        0,
+        &["checked as queue: 1 object (algorithm: aspects)"],
+    );
 }
 
 #[test]
 fn the_header_names_the_model() {
-    let checker = Checker::new();
+    let checker = ModelFixture::new();
     let (_, _, bad, _) = cases().swap_remove(2);
     let header = r#"{"squall_history":1,"run":"r","seed":7,"clock":{"kind":"monotonic","origin_ns":0,"error_ns":0},"workload":"queue"}"#;
-    let said = checker.ends(
-        &checker.file("named.jsonl", &format!("{header}\n{bad}")),
+    let output = checker.assert_exit(
+        &checker.write_file("named.jsonl", &format!("{header}\n{bad}")),
         &[],
         1,
         &["queue `k` is not linearizable"],
     );
-    assert!(!has_guess(&said), "{}", said.text());
+    assert!(!reports_inference(&output), "{}", output.text());
 }
 
 #[test]
-fn a_witness_reproduces_the_verdict_alone_and_the_verdict_file_says_how() {
-    let checker = Checker::new();
+fn a_witness_reproduces_the_verdict_and_verdict_json_names_the_algorithm() {
+    let checker = ModelFixture::new();
     for (model, _, bad, _) in cases() {
-        let folder = checker.squall.folder().join(format!("run-{model}"));
-        fs::create_dir(&folder).expect("a folder can be made");
-        fs::write(folder.join("history.jsonl"), &bad).expect("the history can be saved");
-        checker.ends(&folder, &["--model", model], 1, &["INVALID"]);
-        checker.ends(&folder.join("witness.jsonl"), &["--model", model], 1, &["INVALID"]);
+        let dir = checker.squall.dir().join(format!("run-{model}"));
+        fs::create_dir(&dir).expect("a folder can be made");
+        fs::write(dir.join("history.jsonl"), &bad).expect("the history can be saved");
+        checker.assert_exit(&dir, &["--model", model], 1, &["INVALID"]);
+        checker.assert_exit(&dir.join("witness.jsonl"), &["--model", model], 1, &["INVALID"]);
         let read =
-            |name: &str| fs::read_to_string(folder.join(name)).expect("the judgement is stored");
+            |name: &str| fs::read_to_string(dir.join(name)).expect("the judgement is stored");
         let verdict: Value = serde_json::from_str(&read("verdict.json")).expect("it is JSON");
         assert_eq!((&verdict["verdict"], &verdict["exit_code"]), (&json!("invalid"), &json!(1)));
-        let judged = &verdict["linearizability"];
+        let result = &verdict["linearizability"];
         assert_eq!(
-            (&judged["model"], &judged["chosen"], &judged["n_objects"]),
+            (&result["model"], &result["chosen"], &result["n_objects"]),
             (&json!(model), &json!("asked"), &json!(1))
         );
-        let object = &judged["objects"][0];
-        assert_eq!(object["verdict"], "invalid", "{judged}");
+        let object = &result["objects"][0];
+        assert_eq!(object["verdict"], "invalid", "{result}");
         assert_eq!(
-            judged["algorithms"][object["algorithm"].as_str().expect("a name")],
+            result["algorithms"][object["algorithm"].as_str().expect("a name")],
             1,
-            "{judged}"
+            "{result}"
         );
         assert!(read("witness.html").contains(if model == "kv" {
             "is not strictly serializable"
@@ -221,17 +237,17 @@ fn a_witness_reproduces_the_verdict_alone_and_the_verdict_file_says_how() {
             "witness.html",
         ];
         let before = files.map(read);
-        checker.ends(&folder, &["--model", model], 1, &[]);
+        checker.assert_exit(&dir, &["--model", model], 1, &[]);
         assert_eq!(files.map(read), before);
     }
 }
 
 #[test]
-fn what_no_model_knows_is_unknown_with_its_line() {
-    let checker = Checker::new();
-    let drain = checker.file(
+fn an_unsupported_operation_makes_the_verdict_unknown_and_names_its_line() {
+    let checker = ModelFixture::new();
+    let drain = checker.write_file(
         "drain.jsonl",
-        &lines(
+        &to_json_lines(
             Some("q"),
             &[
                 (1, "enqueue", json!(5), 0, 1, json!(5)),
@@ -239,101 +255,110 @@ fn what_no_model_knows_is_unknown_with_its_line() {
             ],
         ),
     );
-    checker.ends(
+    checker.assert_exit(
         &drain,
         &["--model", "queue"],
         2,
         &["UNKNOWN", "`drain` on line 3 is not an operation of a queue"],
     );
-    let odd = checker
-        .file("odd.jsonl", &lines(Some("q"), &[(1, "frobnicate", json!(5), 0, 1, json!(5))]));
-    checker.ends(&odd, &[], 2, &["UNKNOWN", "`frobnicate` on line 1"]);
+    let odd = checker.write_file(
+        "odd.jsonl",
+        &to_json_lines(Some("q"), &[(1, "frobnicate", json!(5), 0, 1, json!(5))]),
+    );
+    checker.assert_exit(&odd, &[], 2, &["UNKNOWN", "`frobnicate` on line 1"]);
 }
 
 /// Returns a history with an expensive search: a read that no order of 26 concurrent transactions
 /// explains. An unrelated key is valid.
-fn hard() -> String {
+fn intractable_history() -> String {
     let both = |value: u64| json!([["w", "x", value], ["w", "y", value]]);
-    let mut rows: Vec<Row> = (0..26).map(|n| (n, "txn", both(n), 0, 100, both(n))).collect();
+    let mut rows: Vec<TimedOpRow> = (0..26).map(|n| (n, "txn", both(n), 0, 100, both(n))).collect();
     let torn = json!([["r", "x", 1], ["r", "y", 2]]);
     rows.push((90, "txn", torn.clone(), 200, 201, torn));
     let fine = [
         (91, "write", json!(1), 300, 301, json!(1)),
         (91, "read", Value::Null, 302, 303, json!(1)),
     ];
-    lines(None, &rows) + &lines(Some("fine"), &fine)
+    to_json_lines(None, &rows) + &to_json_lines(Some("fine"), &fine)
 }
 
 #[test]
 fn a_budget_ends_in_unknown_that_names_key_window_and_what_is_proved() {
-    let checker = Checker::new();
-    let folder = checker.squall.folder().join("hard");
-    fs::create_dir(&folder).expect("a folder can be made");
-    fs::write(folder.join("history.jsonl"), hard()).expect("the history can be saved");
-    let words = [
+    let checker = ModelFixture::new();
+    let dir = checker.squall.dir().join("hard");
+    fs::create_dir(&dir).expect("a folder can be made");
+    fs::write(dir.join("history.jsonl"), intractable_history()).expect("the history can be saved");
+    let expected = [
         "UNKNOWN  group of keys `x, y` could not be checked",
         "reached its memory limit of 1048576 bytes between",
         "26 operations were concurrent and 0 had an unknown outcome",
         "are linearizable",
     ];
-    let once = checker.ends(&folder, &["--budget", "1MiB,10m"], 2, &words);
-    let again = checker.ends(&folder, &["--budget", "10m,1MiB"], 2, &words);
+    let once = checker.assert_exit(&dir, &["--budget", "1MiB,10m"], 2, &expected);
+    let again = checker.assert_exit(&dir, &["--budget", "10m,1MiB"], 2, &expected);
     assert_eq!(once.stdout, again.stdout);
     let verdict: Value =
-        serde_json::from_slice(&fs::read(folder.join("verdict.json")).expect("it is stored"))
+        serde_json::from_slice(&fs::read(dir.join("verdict.json")).expect("it is stored"))
             .expect("it is JSON");
     let objects = verdict["linearizability"]["objects"].as_array().expect("a list");
-    let said: Vec<_> = objects.iter().map(|object| (&object["name"], &object["verdict"])).collect();
-    assert_eq!(said, [(&json!("x, y"), &json!("unknown")), (&json!("fine"), &json!("valid"))]);
+    let verdicts: Vec<_> =
+        objects.iter().map(|object| (&object["name"], &object["verdict"])).collect();
+    assert_eq!(verdicts, [(&json!("x, y"), &json!("unknown")), (&json!("fine"), &json!("valid"))]);
 }
 
 #[test]
 fn a_time_budget_that_ended_is_named() {
-    let checker = Checker::new();
-    let hard = checker.file("hard.jsonl", &hard());
-    let words = [
+    let checker = ModelFixture::new();
+    let hard = checker.write_file("hard.jsonl", &intractable_history());
+    let expected = [
         "UNKNOWN",
         "the check was stopped between",
         "note: the checker reached its time budget of 20ms",
     ];
-    checker.ends(&hard, &["--budget", "20ms,8GiB"], 2, &words);
-    checker.ends(&hard, &["--budget", "20parsecs"], 254, &["parsecs"]);
-    checker.ends(&hard, &["--budget", "1GiB,2GiB"], 254, &["sets the same limit a second time"]);
+    checker.assert_exit(&hard, &["--budget", "20ms,8GiB"], 2, &expected);
+    checker.assert_exit(&hard, &["--budget", "20parsecs"], 254, &["parsecs"]);
+    checker.assert_exit(
+        &hard,
+        &["--budget", "1GiB,2GiB"],
+        254,
+        &["sets the same limit a second time"],
+    );
 }
 
 #[test]
-fn a_proof_holds_where_the_answer_was_that_of_another_beginning() {
-    let checker = Checker::new();
-    let proof = checker.squall.folder().join("proof.jsonl").display().to_string();
+fn a_proof_verifies_when_the_check_inferred_another_initial_value() {
+    let checker = ModelFixture::new();
+    let proof = checker.squall.dir().join("proof.jsonl").display().to_string();
     let lines = [("read", 7), ("write", 8), ("read", 7)].into_iter().zip(0..);
-    let text = lines.map(|((f, value), place)| {
+    let text = lines.map(|((f, value), index)| {
         let line = |time: u64, kind: &str| {
             format!("{{\"time\":{time},\"type\":\"{kind}\",\"process\":0,\"f\":\"{f}\",\"value\":{value}}}\n")
         };
-        line(2 * place, "invoke") + &line(2 * place + 1, "ok")
+        line(2 * index, "invoke") + &line(2 * index + 1, "ok")
     });
-    let bad = checker.file("bad.jsonl", &text.collect::<String>());
-    checker.ends(&bad, &["--proof", &proof], 1, &["checked with `--init 7`"]);
-    checker.ends(&bad, &["--verify", &proof], 1, &["PROVED INVALID"]);
+    let bad = checker.write_file("bad.jsonl", &text.collect::<String>());
+    checker.assert_exit(&bad, &["--proof", &proof], 1, &["checked with `--init 7`"]);
+    checker.assert_exit(&bad, &["--verify", &proof], 1, &["PROVED INVALID"]);
 }
 
 #[test]
-fn proofs_are_replayed_without_judging() {
-    let checker = Checker::new();
-    let proof = checker.squall.folder().join("proof.jsonl");
+fn proofs_are_verified_without_a_search_and_tampering_is_detected() {
+    let checker = ModelFixture::new();
+    let proof = checker.squall.dir().join("proof.jsonl");
     let name = proof.display().to_string();
     for (model, good, bad, _) in cases() {
-        let (good, bad) = (checker.file("good.jsonl", &good), checker.file("bad.jsonl", &bad));
-        checker.ends(&bad, &["--model", model, "--proof", &name], 1, &[]);
-        checker.ends(&bad, &["--verify", &name], 1, &["PROVED INVALID"]);
-        checker.ends(
+        let (good, bad) =
+            (checker.write_file("good.jsonl", &good), checker.write_file("bad.jsonl", &bad));
+        checker.assert_exit(&bad, &["--model", model, "--proof", &name], 1, &[]);
+        checker.assert_exit(&bad, &["--verify", &name], 1, &["PROVED INVALID"]);
+        checker.assert_exit(
             &good,
             &["--verify", &name],
             254,
             &["line 1", "the proof was written for a history with"],
         );
-        checker.ends(&good, &["--model", model, "--proof", &name], 0, &[]);
-        checker.ends(&good, &["--verify", &name], 0, &["PROVED VALID"]);
+        checker.assert_exit(&good, &["--model", model, "--proof", &name], 0, &[]);
+        checker.assert_exit(&good, &["--verify", &name], 0, &["PROVED VALID"]);
         let text = fs::read_to_string(&proof).expect("the proof is there");
         for (from, to) in [
             ("[0,1]", "[1,0]"),
@@ -343,8 +368,8 @@ fn proofs_are_replayed_without_judging() {
             ("valid", "invalid"),
             ("order", "odor"),
         ] {
-            let tampered = checker.file("tampered.jsonl", &text.replace(from, to));
-            checker.ends(
+            let tampered = checker.write_file("tampered.jsonl", &text.replace(from, to));
+            checker.assert_exit(
                 &good,
                 &["--verify", &tampered.display().to_string()],
                 254,
@@ -353,23 +378,33 @@ fn proofs_are_replayed_without_judging() {
         }
         let without =
             text.lines().next().expect("a header").replace("\"n_objects\":1", "\"n_objects\":0");
-        let without = checker.file("without.jsonl", &without);
-        checker.ends(
+        let without = checker.write_file("without.jsonl", &without);
+        checker.assert_exit(
             &good,
             &["--verify", &without.display().to_string()],
             2,
             &["NOT PROVED", "does not appear in any order"],
         );
     }
-    let hard = checker.file("hard.jsonl", &hard());
-    checker.ends(&hard, &["--budget", "1MiB", "--proof", &name], 2, &[]);
-    checker.ends(&hard, &["--verify", &name], 2, &["NOT PROVED", "reached its memory limit"]);
+    let hard = checker.write_file("hard.jsonl", &intractable_history());
+    checker.assert_exit(&hard, &["--budget", "1MiB", "--proof", &name], 2, &[]);
+    checker.assert_exit(
+        &hard,
+        &["--verify", &name],
+        2,
+        &["NOT PROVED", "reached its memory limit"],
+    );
     for garbage in ["", "{}", "\u{0}\u{1b}", "{\"squall_proof\":9}", "[[[[[[[["] {
-        let garbage = checker.file("garbage.jsonl", garbage);
-        checker.ends(&hard, &["--verify", &garbage.display().to_string()], 254, &["is not valid"]);
+        let garbage = checker.write_file("garbage.jsonl", garbage);
+        checker.assert_exit(
+            &hard,
+            &["--verify", &garbage.display().to_string()],
+            254,
+            &["is not valid"],
+        );
     }
-    checker.ends(&hard, &["--verify", "nowhere"], 254, &["nowhere"]);
-    checker.ends(&hard, &["--verify", &name, "--model", "kv"], 254, &["--verify"]);
+    checker.assert_exit(&hard, &["--verify", "nowhere"], 254, &["nowhere"]);
+    checker.assert_exit(&hard, &["--verify", &name, "--model", "kv"], 254, &["--verify"]);
 }
 
 #[test]

@@ -3,14 +3,14 @@
 
 use std::fs;
 
-use crate::common::{Said, Squall, exit_code};
+use crate::common::{CapturedOutput, Squall, exit_code};
 use serde_json::{Value, json};
 
 const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../README.md");
 const PAGES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 /// A minimal hand-written plan.
-const SHORT: &str = r#"squall_plan = 1
+const MINIMAL_PLAN: &str = r#"squall_plan = 1
 seed = 7
 
 [system.raft]
@@ -24,31 +24,31 @@ fault = { kill = { target = "majority" } }
 
 /// Loads a plan without running it, by passing an output directory that cannot be created. Returns
 /// stderr as the error if the plan itself is rejected.
-fn open_plan(squall: &Squall, name: &str, bytes: &[u8]) -> Result<(), String> {
-    fs::write(squall.folder().join(name), bytes).expect("the plan can be saved");
-    let said = squall.run(&["run", "--plan", name, "--out", "/dev/null/none"]);
-    assert_eq!(exit_code(&said), 254, "{}", said.text());
-    match said.stderr.contains(&format!("error: {name}: ")) {
-        true => Err(said.stderr),
+fn load_plan(squall: &Squall, name: &str, bytes: &[u8]) -> Result<(), String> {
+    fs::write(squall.dir().join(name), bytes).expect("the plan can be saved");
+    let output = squall.run(&["run", "--plan", name, "--out", "/dev/null/none"]);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
+    match output.stderr.contains(&format!("error: {name}: ")) {
+        true => Err(output.stderr),
         false => Ok(()),
     }
 }
 
-fn draw_for(squall: &Squall, name: &str, bytes: &[u8]) -> Said {
-    fs::write(squall.folder().join(name), bytes).expect("the topology can be saved");
+fn plan_with_topology(squall: &Squall, name: &str, bytes: &[u8]) -> CapturedOutput {
+    fs::write(squall.dir().join(name), bytes).expect("the topology can be saved");
     squall.run(&["plan", "--seed", "7", "--topology", name])
 }
 
-fn short_json() -> Value {
-    toml::from_str(SHORT).expect("TOML")
+fn minimal_plan_json() -> Value {
+    toml::from_str(MINIMAL_PLAN).expect("TOML")
 }
 
-fn in_utf16(text: &str) -> Vec<u8> {
+fn encode_utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
 /// Returns the TOML examples in the README and in the pages under `docs/`.
-fn examples() -> Vec<String> {
+fn toml_examples() -> Vec<String> {
     let mut documents = fs::read_to_string(README).expect("the README can be read");
     for entry in fs::read_dir(PAGES).expect("the pages can be listed") {
         let path = entry.expect("entries can be read").path();
@@ -82,7 +82,7 @@ fn examples() -> Vec<String> {
 #[test]
 fn the_examples_of_the_documents_are_accepted() {
     let squall = Squall::new();
-    let examples = examples();
+    let examples = toml_examples();
     assert!(
         examples.len() >= 3,
         "the documents have a plan, an injection and a topology: {examples:?}"
@@ -91,10 +91,10 @@ fn the_examples_of_the_documents_are_accepted() {
     let (gates, plans): (Vec<&String>, Vec<&String>) =
         examples.iter().partition(|example| example.contains("squall_gate"));
     assert_eq!(gates.len(), 1);
-    std::fs::write(squall.folder().join("gate.toml"), gates[0]).expect("a file");
+    std::fs::write(squall.dir().join("gate.toml"), gates[0]).expect("a file");
     // The example gate compares against an older binary, which must exist.
-    std::fs::create_dir(squall.folder().join("old")).expect("a folder");
-    let old = squall.folder().join("old/squall");
+    std::fs::create_dir(squall.dir().join("old")).expect("a folder");
+    let old = squall.dir().join("old/squall");
     std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_squall"), old).expect("a link");
     let gate = squall.run(&["gate", "gate.toml", "--dry-run"]);
     assert_eq!(exit_code(&gate), 0, "{}", gate.text());
@@ -107,19 +107,20 @@ fn the_examples_of_the_documents_are_accepted() {
             format!("squall_plan = 1\nseed = 7\n[system.raft]\n{example}")
         };
         assert_eq!(
-            open_plan(&squall, &format!("{number}.toml"), plan.as_bytes()),
+            load_plan(&squall, &format!("{number}.toml"), plan.as_bytes()),
             Ok(()),
             "{example}"
         );
         if example.starts_with("[topology]") {
             n_topologies += 1;
-            let said = draw_for(&squall, "racks.toml", example.as_bytes());
-            assert_eq!(exit_code(&said), 0, "{}", said.text());
+            let output = plan_with_topology(&squall, "racks.toml", example.as_bytes());
+            assert_eq!(exit_code(&output), 0, "{}", output.text());
             assert!(
-                said.stderr
+                output
+                    .stderr
                     .contains("40000 between regions, but this topology does not have two regions"),
                 "{}",
-                said.text()
+                output.text()
             );
         }
     }
@@ -129,17 +130,17 @@ fn the_examples_of_the_documents_are_accepted() {
 #[test]
 fn a_plan_is_read_as_editors_save_it() {
     let squall = Squall::new();
-    let mut plan = short_json();
+    let mut plan = minimal_plan_json();
     plan["$schema"] = "./plan.schema.json".into();
     let json = format!("{plan:#}\n");
-    let toml = format!("\"$schema\" = \"./plan.schema.json\"\n{SHORT}");
+    let toml = format!("\"$schema\" = \"./plan.schema.json\"\n{MINIMAL_PLAN}");
     for (name, text) in [("plan.json", &json), ("plan.toml", &toml)] {
-        let with_mark = format!("\u{feff}{text}");
-        let of_windows = with_mark.replace('\n', "\r\n");
-        for saved in [text, &with_mark, &of_windows] {
-            assert_eq!(open_plan(&squall, name, saved.as_bytes()), Ok(()), "{saved:?}");
+        let with_bom = format!("\u{feff}{text}");
+        let with_crlf = with_bom.replace('\n', "\r\n");
+        for saved in [text, &with_bom, &with_crlf] {
+            assert_eq!(load_plan(&squall, name, saved.as_bytes()), Ok(()), "{saved:?}");
         }
-        let error = open_plan(&squall, name, &in_utf16(text)).expect_err("UTF-16");
+        let error = load_plan(&squall, name, &encode_utf16(text)).expect_err("UTF-16");
         assert!(error.contains("this file is encoded as UTF-16; save it as UTF-8"), "{error}");
     }
 }
@@ -157,30 +158,30 @@ fn a_topology_is_read_as_editors_save_it() {
         ("racks.toml", toml(&plain)),
     ] {
         for saved in [text.clone(), format!("\u{feff}{text}").replace('\n', "\r\n")] {
-            let said = draw_for(&squall, name, saved.as_bytes());
-            assert_eq!(exit_code(&said), 0, "{saved:?}: {}", said.text());
-            let plan: Value = serde_json::from_str(&said.stdout).expect("a plan");
+            let output = plan_with_topology(&squall, name, saved.as_bytes());
+            assert_eq!(exit_code(&output), 0, "{saved:?}: {}", output.text());
+            let plan: Value = serde_json::from_str(&output.stdout).expect("a plan");
             assert_eq!(plan["topology"]["racks"].as_array().map(Vec::len), Some(3), "{saved:?}");
         }
-        let said = draw_for(&squall, name, &in_utf16(&text));
-        assert_eq!(exit_code(&said), 254, "{}", said.text());
-        assert!(said.stderr.contains("this file is encoded as UTF-16"), "{}", said.text());
+        let output = plan_with_topology(&squall, name, &encode_utf16(&text));
+        assert_eq!(exit_code(&output), 254, "{}", output.text());
+        assert!(output.stderr.contains("this file is encoded as UTF-16"), "{}", output.text());
     }
 }
 
 #[test]
-fn schema_is_the_only_strange_field_that_is_accepted_and_mistakes_keep_their_places() {
+fn schema_is_the_only_extra_field_accepted_and_errors_keep_their_positions() {
     let squall = Squall::new();
-    let check = |name: &str, text: &str, words: &str| {
-        let error = open_plan(&squall, name, text.as_bytes()).expect_err("it is wrong");
-        assert!(error.contains(words), "{words}: {error}");
+    let check = |name: &str, text: &str, expected: &str| {
+        let error = load_plan(&squall, name, text.as_bytes()).expect_err("it is wrong");
+        assert!(error.contains(expected), "{expected}: {error}");
     };
     let json = |fields: &str| {
         format!(
             "{{\n  \"$schema\": \"x\",\n  {fields}\"squall_plan\": 1, \"seed\": 7, \"system\": {{\"raft\": {{}}}}\n}}"
         )
     };
-    assert_eq!(open_plan(&squall, "plan.json", json("").as_bytes()), Ok(()));
+    assert_eq!(load_plan(&squall, "plan.json", json("").as_bytes()), Ok(()));
     check("plan.json", &json("\"$id\": \"x\",\n"), "line 3, column 7: unknown field `$id`");
     check(
         "plan.json",
@@ -194,15 +195,15 @@ fn schema_is_the_only_strange_field_that_is_accepted_and_mistakes_keep_their_pla
     );
     check(
         "plan.toml",
-        &SHORT.replace("seed = 7", "sed = 7"),
+        &MINIMAL_PLAN.replace("seed = 7", "sed = 7"),
         "line 2, column 1: unknown field `sed`",
     );
-    let of_windows = SHORT.replace("for_ms = 1000", "for_ms = 0").replace('\n', "\r\n");
-    check("plan.toml", &of_windows, "line 7, column 1: injection 0: `for_ms` is 0");
+    let with_crlf = MINIMAL_PLAN.replace("for_ms = 1000", "for_ms = 0").replace('\n', "\r\n");
+    check("plan.toml", &with_crlf, "line 7, column 1: injection 0: `for_ms` is 0");
 }
 
 #[test]
-fn a_file_that_is_not_a_plan_is_named_with_what_to_type() {
+fn a_file_that_is_not_a_plan_is_identified_with_a_suggested_command() {
     let squall = Squall::new();
     let topology = "{\"racks\": [{\"name\": \"a\", \"nodes\": [\"n1\"]}]}";
     for (name, text, what, hint) in [
@@ -238,25 +239,25 @@ fn a_file_that_is_not_a_plan_is_named_with_what_to_type() {
             "squall plan",
         ),
     ] {
-        let error = open_plan(&squall, name, text.as_bytes()).expect_err("it is no plan");
+        let error = load_plan(&squall, name, text.as_bytes()).expect_err("it is no plan");
         assert!(error.contains(what) && error.contains(hint), "{name}: {error}");
     }
-    let said = draw_for(&squall, "plan.toml", SHORT.as_bytes());
-    assert_eq!(exit_code(&said), 254, "{}", said.text());
+    let output = plan_with_topology(&squall, "plan.toml", MINIMAL_PLAN.as_bytes());
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
     assert!(
-        said.stderr.contains("this is a plan; run it with `squall run --plan plan.toml`"),
+        output.stderr.contains("this is a plan; run it with `squall run --plan plan.toml`"),
         "{}",
-        said.text()
+        output.text()
     );
 }
 
 #[test]
 #[ignore = "a very large input"]
-fn a_day_of_faults_is_drawn_and_read_again_and_more_than_a_plan_has_is_refused() {
+fn a_day_of_faults_round_trips_and_too_many_injections_are_refused() {
     let squall = Squall::new();
-    let drawn = squall.run(&["plan", "--seed", "7", "--time", "24h", "--fault-every", "10s"]);
-    assert_eq!(exit_code(&drawn), 0, "{}", drawn.stderr);
-    assert_eq!(open_plan(&squall, "day.json", drawn.stdout.as_bytes()), Ok(()));
+    let generated = squall.run(&["plan", "--seed", "7", "--time", "24h", "--fault-every", "10s"]);
+    assert_eq!(exit_code(&generated), 0, "{}", generated.stderr);
+    assert_eq!(load_plan(&squall, "day.json", generated.stdout.as_bytes()), Ok(()));
 
     let limit = "100000";
     let dense = squall.run(&["plan", "--time", "24h", "--fault-every", "1ms"]);
@@ -269,10 +270,10 @@ fn a_day_of_faults_is_drawn_and_read_again_and_more_than_a_plan_has_is_refused()
     let help = squall.run(&["plan", "--help"]).stdout;
     assert!(help.contains(limit), "the limit stands in the help: {help}");
 
-    let mut plan = short_json();
+    let mut plan = minimal_plan_json();
     let injection = |id: u32| json!({"id": id, "at_ms": 4_000, "for_ms": 1_000, "fault": {"transfer": {"target": "any"}}});
     plan["schedule"] = (0..=100_000).map(injection).collect();
-    let error = open_plan(&squall, "long.json", plan.to_string().as_bytes()).expect_err("too many");
+    let error = load_plan(&squall, "long.json", plan.to_string().as_bytes()).expect_err("too many");
     assert!(
         error.contains("`schedule` has 100001 injections, but a plan may have at most 100000"),
         "{error}"

@@ -5,14 +5,15 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use crate::common::{Squall, exit_code, finish};
+use crate::common::{Squall, exit_code, wait_for_output};
 
-const UPDATE: &str = "INSTA_UPDATE=always cargo test --test commands reference";
+const UPDATE_COMMAND: &str = "INSTA_UPDATE=always cargo test --test commands reference";
 
 /// Returns the output of `squall COMMAND FLAG` on a terminal that is `columns` wide.
 fn help(squall: &Squall, command: &str, flag: &str, columns: usize) -> String {
     let args: Vec<&str> = command.split_whitespace().chain([flag]).collect();
-    let output = finish(squall.spawn_with(&args, &[("COLUMNS", &columns.to_string())]));
+    let output =
+        wait_for_output(squall.spawn_with_env(&args, &[("COLUMNS", &columns.to_string())]));
     assert_eq!(exit_code(&output), 0, "{args:?}: {}", output.text());
     output.stdout.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
@@ -34,20 +35,20 @@ fn heading(section: &str) -> &str {
 }
 
 /// Returns the names and descriptions in a help section that lists commands.
-fn listed(section: &str) -> impl Iterator<Item = (&str, &str)> {
+fn listed_commands(section: &str) -> impl Iterator<Item = (&str, &str)> {
     let rows = section.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
     rows.filter(|(name, _)| name.starts_with(char::is_alphabetic))
         .map(|(name, about)| (name, about.trim_start()))
 }
 
 /// Returns every visible command with its long help, including subcommands such as `kv get`.
-fn commands(squall: &Squall) -> Vec<(String, String)> {
+fn visible_commands(squall: &Squall) -> Vec<(String, String)> {
     let mut all = Vec::new();
-    for (name, _) in listed(&help(squall, "", "--help", 100)) {
+    for (name, _) in listed_commands(&help(squall, "", "--help", 100)) {
         let text = help(squall, name, "--help", 100);
         all.push((name.to_owned(), text.clone()));
         for section in sections(&text).iter().filter(|section| heading(section) == "Commands") {
-            for (inner, _) in listed(section) {
+            for (inner, _) in listed_commands(section) {
                 let name = format!("{name} {inner}");
                 let text = help(squall, &name, "--help", 100);
                 all.push((name, text));
@@ -57,30 +58,30 @@ fn commands(squall: &Squall) -> Vec<(String, String)> {
     all
 }
 
-fn link(command: &str) -> String {
+fn markdown_link(command: &str) -> String {
     format!("[`squall {command}`](#squall-{})", command.replace(' ', "-"))
 }
 
 /// Generates the text of `docs/commands.md`.
-fn reference(squall: &Squall) -> String {
+fn render_reference(squall: &Squall) -> String {
     let mut page = format!(
-        "<!-- Generated from `squall --help`; do not edit. To update it, run:\n     {UPDATE} -->\n\n\
+        "<!-- Generated from `squall --help`; do not edit. To update it, run:\n     {UPDATE_COMMAND} -->\n\n\
          # Command reference\n\n\
          This page lists every command with its options. `squall COMMAND --help` and\n\
          `man squall-COMMAND` show the same text.\n"
     );
     let overview = sections(&help(squall, "", "--help", 100));
-    for group in overview.iter().filter(|section| listed(section).next().is_some()) {
+    for group in overview.iter().filter(|section| listed_commands(section).next().is_some()) {
         let _ = write!(page, "\n**{}**\n\n| Command | Description |\n|---|---|\n", heading(group));
-        for (name, about) in listed(group) {
-            let _ = writeln!(page, "| {} | {about} |", link(name));
+        for (name, about) in listed_commands(group) {
+            let _ = writeln!(page, "| {} | {about} |", markdown_link(name));
         }
     }
     let _ = writeln!(page, "\n{}", overview.last().expect("the help ends with the exit codes"));
 
     // A group of options that several commands share is printed under the first of them only.
     let mut printed: Vec<(String, String)> = Vec::new();
-    for (name, text) in commands(squall) {
+    for (name, text) in visible_commands(squall) {
         let level = if name.contains(' ') { "###" } else { "##" };
         let (about, rest) = text.split_once("\n\nUsage:").expect("help has a usage line");
         let (mut own, mut shared) = (Vec::new(), String::new());
@@ -88,7 +89,8 @@ fn reference(squall: &Squall) -> String {
             let is_group = !["Arguments", "Options"].contains(&heading(&section));
             match printed.iter().find(|(_, earlier)| is_group && *earlier == section) {
                 Some((first, _)) => {
-                    let _ = writeln!(shared, "- \"{}\" of {}", heading(&section), link(first));
+                    let _ =
+                        writeln!(shared, "- \"{}\" of {}", heading(&section), markdown_link(first));
                 }
                 None => own.push(section),
             }
@@ -108,7 +110,7 @@ fn reference(squall: &Squall) -> String {
 #[test]
 fn the_command_reference_matches_the_help() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
-    let expected = reference(&Squall::new());
+    let expected = render_reference(&Squall::new());
     if std::env::var("INSTA_UPDATE").is_ok_and(|value| value == "always") {
         fs::write(&path, &expected).expect("the page can be written");
     }
@@ -116,7 +118,7 @@ fn the_command_reference_matches_the_help() {
     let difference = page.lines().zip(expected.lines()).find(|(old, new)| old != new);
     assert!(
         page == expected,
-        "docs/commands.md is out of date; run `{UPDATE}`\nfirst difference: {difference:#?}"
+        "docs/commands.md is out of date; run `{UPDATE_COMMAND}`\nfirst difference: {difference:#?}"
     );
 }
 
@@ -125,12 +127,12 @@ fn every_visible_command_has_a_man_page() {
     let squall = Squall::new();
     let output = squall.run(&["man", "share/man1"]);
     assert_eq!(exit_code(&output), 0, "{}", output.text());
-    let directory = squall.folder().join("share/man1");
+    let directory = squall.dir().join("share/man1");
     let read = |file: &str| {
         fs::read_to_string(directory.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
     };
 
-    let commands = commands(&squall);
+    let commands = visible_commands(&squall);
     for (name, _) in &commands {
         let title = format!("squall-{}", name.replace(' ', "-"));
         assert!(read(&format!("{title}.1")).contains(&format!(".TH {title} 1 ")), "{title}");

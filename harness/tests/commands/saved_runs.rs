@@ -9,8 +9,8 @@ use crate::common::{Squall, exit_code};
 
 fn with_an_invalid_run() -> Squall {
     let squall = Squall::new();
-    let words = "sim quorum --versions coordinator-local --faults none --time 2s --runs 1 --seed 7";
-    let run = squall.run(&words.split(' ').collect::<Vec<_>>());
+    let args = "sim quorum --versions coordinator-local --faults none --time 2s --runs 1 --seed 7";
+    let run = squall.run(&args.split(' ').collect::<Vec<_>>());
     assert_eq!(exit_code(&run), 1, "{}", run.text());
     squall
 }
@@ -50,8 +50,8 @@ fn serve_lists_the_run_with_its_verdict() {
         let address = line.split_once("http://")?.1.trim_end().trim_end_matches('/');
         let mut stream = TcpStream::connect(address).ok()?;
         write!(stream, "GET / HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok().map(|_| answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok().map(|_| response)
     };
     let index = index();
     server.kill().unwrap();

@@ -3,7 +3,7 @@
 use crate::common::{Squall, exit_code};
 
 #[test]
-fn a_hit_is_kept_like_a_run_and_comes_again_with_its_seed() {
+fn a_simulated_failure_is_saved_as_a_run_and_reproduces_with_its_seed() {
     let squall = Squall::new();
     let wrong = ["sim", "quorum", "--r", "1", "--w", "1", "--no-write-back", "--rate", "200"];
     let wrong = [&wrong[..], &["--time", "5s"]].concat();
@@ -19,18 +19,18 @@ fn a_hit_is_kept_like_a_run_and_comes_again_with_its_seed() {
     assert_eq!(exit_code(&checked), 1, "{}", checked.text());
     let plan = squall.run(&["replay", "latest", "--print-plan"]);
     assert_eq!(exit_code(&plan), 0, "{}", plan.text());
-    std::fs::write(squall.folder().join("plan.json"), &plan.stdout).expect("a plan");
+    std::fs::write(squall.dir().join("plan.json"), &plan.stdout).expect("a plan");
     let explored = squall.run(&["sim", "plan.json", "--runs", "3"]);
     assert_eq!(exit_code(&explored), 1, "{}", explored.text());
 }
 
 #[test]
-fn who_asks_to_shrink_a_valid_run_hears_which_one_failed() {
+fn shrinking_a_valid_run_is_refused_and_a_failed_run_is_suggested() {
     let squall = Squall::new();
     let wrong = ["sim", "quorum", "--r", "1", "--w", "1", "--no-write-back", "--time", "5s"];
     let found = squall.run(&[&wrong[..], &["--runs", "6", "--seed", "7"]].concat());
     assert_eq!(exit_code(&found), 1, "{}", found.text());
-    let results = squall.folder().join("results");
+    let results = squall.dir().join("results");
     let failed = std::fs::read_link(results.join("latest")).expect("a run that failed");
     let valid = results.join("29991231T000000Z-quorum-seed1");
     std::fs::create_dir(&valid).expect("a folder");
@@ -48,7 +48,7 @@ fn who_asks_to_shrink_a_valid_run_hears_which_one_failed() {
 #[test]
 fn what_cannot_be_simulated_is_refused_with_the_reason() {
     let squall = Squall::new();
-    for (words, said) in [
+    for (args, expected) in [
         (vec!["sim", "etcd"], "supports only Squall's built-in stores"),
         (
             vec!["sim", "raft", "--faults", "kill,delay"],
@@ -57,17 +57,17 @@ fn what_cannot_be_simulated_is_refused_with_the_reason() {
         (vec!["sim", "raft", "--topology", "3x1", "--latency", "racks=5ms"], "latencies"),
         (vec!["fuzz", "etcd", "--sim"], "etcd"),
     ] {
-        let refused = squall.run(&words);
+        let refused = squall.run(&args);
         assert_eq!(exit_code(&refused), 254, "{}", refused.text());
-        assert!(refused.stderr.contains(said), "`{said}`: {}", refused.text());
+        assert!(refused.stderr.contains(expected), "`{expected}`: {}", refused.text());
     }
 }
 
 #[test]
 fn the_zoo_finds_a_planted_bug_in_the_simulator_and_reports_no_control() {
     let squall = Squall::new();
-    let words = "zoo --bugs R09 --simulated 1 --runs 0 --seed 1 --json";
-    let zoo = squall.run(&words.split(' ').collect::<Vec<_>>());
+    let args = "zoo --bugs R09 --simulated 1 --runs 0 --seed 1 --json";
+    let zoo = squall.run(&args.split(' ').collect::<Vec<_>>());
     let score: serde_json::Value = serde_json::from_str(&zoo.stdout).expect("the score is JSON");
     let cards = score["cards"].as_array().expect("a card for each bug and control");
     let cards: Vec<_> = cards.iter().filter(|card| card["simulated"].is_object()).collect();

@@ -6,56 +6,60 @@ use std::fs;
 use crate::common::{Squall, exit_code};
 
 /// Runs `args` and asserts that they cause a usage error that mentions all of `expected`.
-fn refuses(args: &[&str], words: &[&str]) {
+fn assert_usage_error(args: &[&str], expected: &[&str]) {
     let squall = Squall::new();
-    let said = squall.run(args);
-    assert_eq!(exit_code(&said), 254, "{args:?}: {}", said.text());
-    for word in words {
-        assert!(said.stderr.contains(word), "{args:?} should mention `{word}`: {}", said.text());
+    let output = squall.run(args);
+    assert_eq!(exit_code(&output), 254, "{args:?}: {}", output.text());
+    for fragment in expected {
+        assert!(
+            output.stderr.contains(fragment),
+            "{args:?} should mention `{fragment}`: {}",
+            output.text()
+        );
     }
-    assert!(!squall.folder().join("results").exists(), "{args:?} started a run");
+    assert!(!squall.dir().join("results").exists(), "{args:?} started a run");
 }
 
 #[test]
 fn refuses_flags_and_values_that_do_not_exist() {
-    refuses(&["run", "--sed", "7"], &["--sed"]);
-    refuses(&["run", "cassandra"], &["cassandra", "quorum", "etcd"]);
-    refuses(&["run", "--faults", "partition,meteor"], &["meteor", "kill"]);
-    refuses(
+    assert_usage_error(&["run", "--sed", "7"], &["--sed"]);
+    assert_usage_error(&["run", "cassandra"], &["cassandra", "quorum", "etcd"]);
+    assert_usage_error(&["run", "--faults", "partition,meteor"], &["meteor", "kill"]);
+    assert_usage_error(
         &["run", "--faults", "kill,gentle"],
         &["`gentle` is a profile (partition, pause, stutter, cpu), and cannot be combined"],
     );
-    refuses(
+    assert_usage_error(
         &["run", "--faults", "all,kill"],
         &["`all` is the set of all fault kinds, and cannot be combined"],
     );
-    refuses(&["run", "--workload", "bank"], &["bank"]);
-    refuses(&["run", "--time", "15parsecs"], &["parsecs", "15s"]);
-    refuses(&["run", "--runs", "0"], &["--runs"]);
+    assert_usage_error(&["run", "--workload", "bank"], &["bank"]);
+    assert_usage_error(&["run", "--time", "15parsecs"], &["parsecs", "15s"]);
+    assert_usage_error(&["run", "--runs", "0"], &["--runs"]);
 }
 
 #[test]
 fn refuses_a_program_that_cannot_be_tested() {
     for command in [&["run", "raft"][..], &["fuzz", "raft"], &["compare", "raft"]] {
         let missing = [command, &["--program", "./nope"]].concat();
-        refuses(&missing, &["--program ./nope: the file does not exist"]);
+        assert_usage_error(&missing, &["--program ./nope: the file does not exist"]);
     }
-    refuses(&["run", "--program", "/etc/passwd"], &["not executable"]);
-    refuses(
+    assert_usage_error(&["run", "--program", "/etc/passwd"], &["not executable"]);
+    assert_usage_error(
         &["run", "--runs", "2", "--program", "/bin/true"],
         &["cannot test this program as quorum"],
     );
-    refuses(&["compare", "raft --sed 7"], &["--sed"]);
+    assert_usage_error(&["compare", "raft --sed 7"], &["--sed"]);
 }
 
 #[test]
-fn refuses_quorums_that_cannot_be() {
-    refuses(&["run", "--r", "4"], &["--r 4", "N=3"]);
-    refuses(&["run", "--w", "0"], &["--w 0"]);
-    refuses(&["run", "--n", "6", "--nodes", "5"], &["--n 6", "number of nodes (5)"]);
-    refuses(&["run", "--clock-offset", "n9=5"], &["n9", "n5"]);
-    refuses(&["run", "--serializable"], &["--serializable", "quorum"]);
-    refuses(&["run", "etcd", "--r", "1"], &["--r", "etcd"]);
+fn refuses_impossible_quorums() {
+    assert_usage_error(&["run", "--r", "4"], &["--r 4", "N=3"]);
+    assert_usage_error(&["run", "--w", "0"], &["--w 0"]);
+    assert_usage_error(&["run", "--n", "6", "--nodes", "5"], &["--n 6", "number of nodes (5)"]);
+    assert_usage_error(&["run", "--clock-offset", "n9=5"], &["n9", "n5"]);
+    assert_usage_error(&["run", "--serializable"], &["--serializable", "quorum"]);
+    assert_usage_error(&["run", "etcd", "--r", "1"], &["--r", "etcd"]);
 }
 
 #[test]
@@ -63,7 +67,7 @@ fn names_line_column_and_word_of_a_mistake_in_a_plan() {
     let squall = Squall::new();
     let plan = squall.run(&["plan", "--seed", "7"]);
     assert_eq!(exit_code(&plan), 0, "{}", plan.text());
-    let path = squall.folder().join("typo.json");
+    let path = squall.dir().join("typo.json");
     fs::write(&path, plan.stdout.replace("\"warm_up_ms\"", "\"warmup_ms\""))
         .expect("the plan can be saved");
     let line = plan
@@ -72,10 +76,10 @@ fn names_line_column_and_word_of_a_mistake_in_a_plan() {
         .position(|line| line.contains("warm_up_ms"))
         .expect("a plan has a warm-up")
         + 1;
-    let said = squall.run(&["run", "--plan", &path.display().to_string()]);
-    assert_eq!(exit_code(&said), 254, "{}", said.text());
+    let output = squall.run(&["run", "--plan", &path.display().to_string()]);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
     for word in ["typo.json", &format!("line {line}"), "column", "warmup_ms"] {
-        assert!(said.stderr.contains(word), "`{word}`: {}", said.text());
+        assert!(output.stderr.contains(word), "`{word}`: {}", output.text());
     }
     let both = squall.run(&["run", "--plan", &path.display().to_string(), "--seed", "8"]);
     assert_eq!(exit_code(&both), 254, "{}", both.text());
@@ -92,7 +96,7 @@ fn the_same_seed_and_options_print_the_same_plan() {
 }
 
 #[test]
-fn judges_a_history_with_a_cut_last_line_and_refuses_garbage_with_its_line() {
+fn checks_a_truncated_history_and_refuses_garbage_with_its_line_number() {
     let squall = Squall::new();
     let good = r#"{"index":0,"time":1,"type":"invoke","process":0,"f":"write","key":"x","value":1}
 {"index":1,"time":2,"type":"ok","process":0,"f":"write","key":"x","value":1}
@@ -100,7 +104,7 @@ fn judges_a_history_with_a_cut_last_line_and_refuses_garbage_with_its_line() {
 {"index":3,"time":4,"type":"ok","process":0,"f":"read","key":"x","value":1}
 "#;
     let check = |name: &str, text: &str| {
-        let path = squall.folder().join(name);
+        let path = squall.dir().join(name);
         fs::write(&path, text).expect("the history can be saved");
         squall.run(&["check", &path.display().to_string()])
     };
@@ -139,17 +143,17 @@ fn judges_a_history_with_a_cut_last_line_and_refuses_garbage_with_its_line() {
 }
 
 #[test]
-fn says_so_when_there_is_nothing_to_judge_or_nowhere_to_write() {
-    refuses(&["check", "latest"], &["latest"]);
-    refuses(&["check", "nowhere.jsonl"], &["nowhere.jsonl"]);
+fn refuses_a_missing_history_and_an_unwritable_output_directory() {
+    assert_usage_error(&["check", "latest"], &["latest"]);
+    assert_usage_error(&["check", "nowhere.jsonl"], &["nowhere.jsonl"]);
     let squall = Squall::new();
-    let said = squall.run(&["run", "--seed", "1", "--out", "/proc/nowhere"]);
-    assert_eq!(exit_code(&said), 254, "{}", said.text());
-    assert!(said.stderr.contains("--out"), "{}", said.text());
+    let output = squall.run(&["run", "--seed", "1", "--out", "/proc/nowhere"]);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
+    assert!(output.stderr.contains("--out"), "{}", output.text());
 }
 
 #[test]
-fn every_verb_and_flag_has_help() {
+fn commands_have_help_and_lists_and_completions_are_printed() {
     let squall = Squall::new();
     for verb in
         ["run", "check", "export", "plan", "zoo", "doctor", "list", "node", "kv", "completions"]

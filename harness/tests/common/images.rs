@@ -8,23 +8,23 @@ use sha2::{Digest, Sha256};
 use tar::{Builder, EntryType, Header};
 
 /// An entry in the tar archive of an image layer.
-pub enum Part<'a> {
-    Folder,
+pub enum TestLayerEntry<'a> {
+    Directory,
     File(&'a [u8]),
-    Link(&'a str),
-    Name(&'a str),
+    Symlink(&'a str),
+    HardLink(&'a str),
 }
 
 /// Builds a layer's tar archive from `(name, mode, owner, entry)`; `owner` is both uid and gid.
-pub fn layer(parts: &[(&str, u32, u64, Part<'_>)]) -> Vec<u8> {
+pub fn build_layer(entries: &[(&str, u32, u64, TestLayerEntry<'_>)]) -> Vec<u8> {
     let mut archive = Builder::new(Vec::new());
-    for (name, mode, owner, part) in parts {
+    for (name, mode, owner, entry) in entries {
         let mut header = Header::new_gnu();
-        let (kind, target, bytes): (_, _, &[u8]) = match part {
-            Part::Folder => (EntryType::Directory, None, b""),
-            Part::File(bytes) => (EntryType::Regular, None, bytes),
-            Part::Link(target) => (EntryType::Symlink, Some(target), b""),
-            Part::Name(of) => (EntryType::Link, Some(of), b""),
+        let (kind, target, bytes): (_, _, &[u8]) = match entry {
+            TestLayerEntry::Directory => (EntryType::Directory, None, b""),
+            TestLayerEntry::File(bytes) => (EntryType::Regular, None, bytes),
+            TestLayerEntry::Symlink(target) => (EntryType::Symlink, Some(target), b""),
+            TestLayerEntry::HardLink(original) => (EntryType::Link, Some(original), b""),
         };
         // Write the name directly, because `set_path` rejects the malicious paths that tests need.
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
@@ -43,67 +43,71 @@ pub fn layer(parts: &[(&str, u32, u64, Part<'_>)]) -> Vec<u8> {
     archive.into_inner().expect("an archive in memory")
 }
 
-fn hash(bytes: &[u8]) -> String {
+fn sha256_hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn configuration(layers: &[Vec<u8>], machine: &str, config: &Value) -> Vec<u8> {
-    let hashes: Vec<String> = layers.iter().map(|it| format!("sha256:{}", hash(it))).collect();
+fn image_config(layers: &[Vec<u8>], architecture: &str, config: &Value) -> Vec<u8> {
+    let hashes: Vec<String> =
+        layers.iter().map(|it| format!("sha256:{}", sha256_hex(it))).collect();
     let text = json!({
-        "architecture": machine, "os": "linux", "config": config,
+        "architecture": architecture, "os": "linux", "config": config,
         "rootfs": { "type": "layers", "diff_ids": hashes },
     });
     text.to_string().into_bytes()
 }
 
 /// Returns the host's CPU architecture as container images name it.
-pub fn machine() -> &'static str {
+pub fn host_architecture() -> &'static str {
     if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }
 }
 
 /// Writes an archive as `docker save` did before version 25. `pack` compresses or corrupts a layer.
-pub fn save(
+pub fn save_docker_archive(
     path: &Path,
     layers: &[Vec<u8>],
-    machine: &str,
+    architecture: &str,
     config: &Value,
     pack: fn(&[u8]) -> Vec<u8>,
 ) {
-    let text = configuration(layers, machine, config);
-    let name = format!("{}.json", hash(&text));
-    let names: Vec<String> = (0..layers.len()).map(|place| format!("{place}/layer.tar")).collect();
+    let text = image_config(layers, architecture, config);
+    let name = format!("{}.json", sha256_hex(&text));
+    let names: Vec<String> = (0..layers.len()).map(|index| format!("{index}/layer.tar")).collect();
     let manifest =
         json!([{ "Config": name, "RepoTags": ["mystore:dev"], "Layers": names }]).to_string();
     let packed: Vec<Vec<u8>> = layers.iter().map(|layer| pack(layer)).collect();
-    let blobs = names.iter().zip(&packed).map(|(name, blob)| (&**name, 0o644, 0, Part::File(blob)));
+    let blobs = names
+        .iter()
+        .zip(&packed)
+        .map(|(name, blob)| (&**name, 0o644, 0, TestLayerEntry::File(blob)));
     let texts = [(&*name, &text[..]), ("manifest.json", manifest.as_bytes())];
-    let texts = texts.map(|(name, text)| (name, 0o644, 0, Part::File(text)));
-    fs::write(path, layer(&blobs.chain(texts).collect::<Vec<_>>())).expect("an archive");
+    let texts = texts.map(|(name, text)| (name, 0o644, 0, TestLayerEntry::File(text)));
+    fs::write(path, build_layer(&blobs.chain(texts).collect::<Vec<_>>())).expect("an archive");
 }
 
 /// Writes an OCI image layout with a nested index, as BuildKit does.
 pub fn save_oci(
-    folder: &Path,
+    dir: &Path,
     layers: &[Vec<u8>],
-    machine: &str,
+    architecture: &str,
     config: &Value,
     pack: fn(&[u8]) -> Vec<u8>,
 ) {
-    let blobs = folder.join("blobs/sha256");
+    let blobs = dir.join("blobs/sha256");
     fs::create_dir_all(&blobs).expect("a folder");
     let blob = |bytes: &[u8]| {
-        fs::write(blobs.join(hash(bytes)), bytes).expect("a blob");
-        json!({ "digest": format!("sha256:{}", hash(bytes)), "size": bytes.len() })
+        fs::write(blobs.join(sha256_hex(bytes)), bytes).expect("a blob");
+        json!({ "digest": format!("sha256:{}", sha256_hex(bytes)), "size": bytes.len() })
     };
     let image = json!({
-        "config": blob(&configuration(layers, machine, config)),
+        "config": blob(&image_config(layers, architecture, config)),
         "layers": layers.iter().map(|layer| blob(&pack(layer))).collect::<Vec<_>>(),
     });
     let mut image = blob(image.to_string().as_bytes());
-    let mut note = image.clone();
-    image["platform"] = json!({ "architecture": machine, "os": "linux" });
-    note["platform"] = json!({ "architecture": "unknown", "os": "unknown" });
-    let index = blob(json!({ "manifests": [image, note] }).to_string().as_bytes());
-    fs::write(folder.join("index.json"), json!({ "manifests": [index] }).to_string())
+    let mut attestation = image.clone();
+    image["platform"] = json!({ "architecture": architecture, "os": "linux" });
+    attestation["platform"] = json!({ "architecture": "unknown", "os": "unknown" });
+    let index = blob(json!({ "manifests": [image, attestation] }).to_string().as_bytes());
+    fs::write(dir.join("index.json"), json!({ "manifests": [index] }).to_string())
         .expect("an index");
 }

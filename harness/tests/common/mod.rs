@@ -9,21 +9,21 @@
 )]
 
 pub mod images;
+mod permits;
 mod requirements;
-mod turns;
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-pub use requirements::{installed, missing, require_python, skip};
+use permits::ClusterPermit;
+pub use requirements::{check_installed, report_missing_package, require_python, skip};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use turns::Turn;
 
 /// File name and source of the Python module with which the small test stores serve requests.
-pub const LINES: (&str, &str) = ("lines.py", include_str!("../data/lines.py"));
+pub const LINES_MODULE: (&str, &str) = ("lines.py", include_str!("../data/lines.py"));
 
 /// Returns whether tests should run their larger number of cases, as in the nightly CI run.
 pub fn is_long() -> bool {
@@ -32,20 +32,20 @@ pub fn is_long() -> bool {
 
 /// A fixture that runs the `squall` binary in its own temporary directory.
 pub struct Squall {
-    folder: TempDir,
+    dir: TempDir,
     /// Whether `squall run` gets `--verbose`, so that a test can search the whole report.
     is_verbose: bool,
-    _turn: Turn,
+    _permit: ClusterPermit,
 }
 
 /// Exit status and captured output of a command.
-pub struct Said {
+pub struct CapturedOutput {
     pub status: ExitStatus,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl Said {
+impl CapturedOutput {
     /// Formats the status, stdout and stderr for an assertion message.
     pub fn text(&self) -> String {
         format!("{}\n--- stdout\n{}\n--- stderr\n{}", self.status, self.stdout, self.stderr)
@@ -54,33 +54,33 @@ impl Said {
 
 impl Squall {
     pub fn new() -> Squall {
-        Squall::with(Turn::beside_others())
+        Squall::with_permit(ClusterPermit::acquire_shared())
     }
 
     /// Creates a fixture for a test that inspects the whole host; no other test runs a cluster
     /// meanwhile.
-    pub fn alone() -> Squall {
-        Squall::with(Turn::alone())
+    pub fn exclusive() -> Squall {
+        Squall::with_permit(ClusterPermit::acquire_exclusive())
     }
 
-    fn with(turn: Turn) -> Squall {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        Squall { folder, is_verbose: false, _turn: turn }
+    fn with_permit(permit: ClusterPermit) -> Squall {
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        Squall { dir, is_verbose: false, _permit: permit }
     }
 
     /// Turns off `--verbose`, so that `squall run` prints its default output.
-    pub fn brief(self) -> Squall {
+    pub fn with_default_output(self) -> Squall {
         Squall { is_verbose: false, ..self }
     }
 
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Copies the binary into the test's directory. Uses `cp`, because a descriptor open for
     /// writing in this process would be inherited by other tests' children and make `exec` fail.
     pub fn copy_program(&self, name: &str) -> PathBuf {
-        let copy = self.folder().join(name);
+        let copy = self.dir().join(name);
         let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_squall")).arg(&copy).status();
         assert!(copied.expect("cp can be started").success(), "the program can be copied");
         copy
@@ -88,15 +88,15 @@ impl Squall {
 
     /// Returns the directory of the most recent run.
     pub fn latest(&self) -> PathBuf {
-        std::fs::canonicalize(self.folder().join("results/latest"))
-            .unwrap_or_else(|_| self.folder().join("results/latest"))
+        std::fs::canonicalize(self.dir().join("results/latest"))
+            .unwrap_or_else(|_| self.dir().join("results/latest"))
     }
 
     pub fn spawn(&self, args: &[&str]) -> Child {
-        self.spawn_with(args, &[])
+        self.spawn_with_env(args, &[])
     }
 
-    pub fn spawn_with(&self, args: &[&str], env: &[(&str, &str)]) -> Child {
+    pub fn spawn_with_env(&self, args: &[&str], env: &[(&str, &str)]) -> Child {
         self.spawn_program(Path::new(env!("CARGO_BIN_EXE_squall")), args, env)
     }
 
@@ -115,7 +115,7 @@ impl Squall {
     }
 
     /// Spawns `squall` with the given stderr, such as a terminal, and discards its stdout.
-    pub fn spawn_on(&self, args: &[&str], stderr: Stdio) -> Child {
+    pub fn spawn_with_stderr(&self, args: &[&str], stderr: Stdio) -> Child {
         let mut command = self.command(Path::new(env!("CARGO_BIN_EXE_squall")), args);
         command.stdout(Stdio::null()).stderr(stderr);
         command.spawn().expect("the program can be started")
@@ -129,9 +129,9 @@ impl Squall {
         }
         command
             .args(args)
-            .current_dir(self.folder())
+            .current_dir(self.dir())
             // Lets `processes` tell this test's processes from all others.
-            .env("SQUALL_TEST", self.mark())
+            .env("SQUALL_TEST", self.process_marker())
             .env("NO_COLOR", "1")
             // Prevents line wrapping, so that tests can search for whole messages.
             .env("COLUMNS", "10000")
@@ -139,20 +139,20 @@ impl Squall {
         command
     }
 
-    pub fn run(&self, args: &[&str]) -> Said {
-        finish(self.spawn(args))
+    pub fn run(&self, args: &[&str]) -> CapturedOutput {
+        wait_for_output(self.spawn(args))
     }
 
-    fn mark(&self) -> String {
-        self.folder().display().to_string()
+    fn process_marker(&self) -> String {
+        self.dir().display().to_string()
     }
 
     /// Returns the command lines of this fixture's processes: those with the test's directory in
     /// their command line or environment.
     pub fn processes(&self) -> Vec<String> {
-        let mark = self.mark();
+        let marker = self.process_marker();
         let carries = |file: PathBuf| {
-            std::fs::read(file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&mark))
+            std::fs::read(file).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(&marker))
         };
         std::fs::read_dir("/proc")
             .expect("/proc can be read")
@@ -173,23 +173,27 @@ impl Squall {
     }
 
     /// Waits until `condition` holds. Panics after two minutes, only so that a test cannot hang.
-    pub fn wait_for(&self, what: &str, condition: impl Fn() -> bool) {
+    pub fn wait_for(&self, description: &str, condition: impl Fn() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(120);
         while !condition() {
-            assert!(Instant::now() < deadline, "waited two minutes for {what}");
+            assert!(Instant::now() < deadline, "waited two minutes for {description}");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 }
 
-pub fn finish(child: Child) -> Said {
+pub fn wait_for_output(child: Child) -> CapturedOutput {
     let output = child.wait_with_output().expect("the program can be awaited");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Said { status: output.status, stdout: text(&output.stdout), stderr: text(&output.stderr) }
+    CapturedOutput {
+        status: output.status,
+        stdout: text(&output.stdout),
+        stderr: text(&output.stderr),
+    }
 }
 
-pub fn exit_code(said: &Said) -> i32 {
-    said.status.code().unwrap_or(-1)
+pub fn exit_code(output: &CapturedOutput) -> i32 {
+    output.status.code().unwrap_or(-1)
 }
 
 pub fn interrupt(child: &Child) {
@@ -200,17 +204,17 @@ pub fn interrupt(child: &Child) {
 
 /// Returns a fixture, or skips the test if this machine cannot create the sandbox.
 pub fn sandbox_or_skip() -> Option<Squall> {
-    sandboxed(Squall::new())
+    require_sandbox(Squall::new())
 }
 
 /// Like `sandbox_or_skip`, but no other test runs a cluster at the same time.
-pub fn sandbox_alone_or_skip() -> Option<Squall> {
-    sandboxed(Squall::alone())
+pub fn exclusive_sandbox_or_skip() -> Option<Squall> {
+    require_sandbox(Squall::exclusive())
 }
 
-fn sandboxed(squall: Squall) -> Option<Squall> {
-    static CAN: OnceLock<bool> = OnceLock::new();
-    if *CAN.get_or_init(|| exit_code(&squall.run(&["doctor"])) == 0) {
+fn require_sandbox(squall: Squall) -> Option<Squall> {
+    static CAN_SANDBOX: OnceLock<bool> = OnceLock::new();
+    if *CAN_SANDBOX.get_or_init(|| exit_code(&squall.run(&["doctor"])) == 0) {
         return Some(Squall { is_verbose: true, ..squall });
     }
     skip("this machine cannot make the sandbox; see `squall doctor`");
@@ -236,17 +240,23 @@ pub fn disks_or_skip() -> Option<Squall> {
 
 /// Options for a light load under hand-written schedules, whose nodes must restart and elect a
 /// leader between two faults even on a busy machine.
-pub const LIGHT: [&str; 4] = ["--workload", "register", "--rate", "400"];
+pub const LIGHT_LOAD: [&str; 4] = ["--workload", "register", "--rate", "400"];
 
 /// Plans a run with `options`, replaces its faults with `schedule` and runs it. Returns the fault
 /// stages from the history, each with its `time`.
-pub fn play(squall: &Squall, system: &str, options: &[&str], schedule: &[Value]) -> Vec<Value> {
-    let words = [&["plan", system, "--faults", "none", "--seed", "4"], options, &LIGHT].concat();
-    let plan = squall.run(&words);
+pub fn run_schedule(
+    squall: &Squall,
+    system: &str,
+    options: &[&str],
+    schedule: &[Value],
+) -> Vec<Value> {
+    let args =
+        [&["plan", system, "--faults", "none", "--seed", "4"], options, &LIGHT_LOAD].concat();
+    let plan = squall.run(&args);
     let mut plan: Value = serde_json::from_str(&plan.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}", plan.text()));
     plan["schedule"] = json!(schedule);
-    let path = squall.folder().join("plan.json");
+    let path = squall.dir().join("plan.json");
     std::fs::write(&path, plan.to_string()).expect("a plan");
     let run = squall.run(&["run", "--plan", &path.display().to_string()]);
     // A run this short may be inconclusive, but it must not report a violation or an error.
@@ -265,14 +275,14 @@ pub fn play(squall: &Squall, system: &str, options: &[&str], schedule: &[Value])
 }
 
 /// Returns the first stage called `name` of fault `id`. Panics if there is none.
-pub fn stage(stages: &[Value], id: u64, name: &str) -> Value {
+pub fn find_stage(stages: &[Value], id: u64, name: &str) -> Value {
     let found = stages.iter().find(|stage| stage["id"] == id && stage["stage"] == name);
     found.unwrap_or_else(|| panic!("fault {id} was never {name}: {stages:?}")).clone()
 }
 
 /// Asserts that the probe of a fault stage succeeded, and returns the messages in its evidence.
-pub fn said(stages: &[Value], id: u64, name: &str) -> String {
-    let stage = stage(stages, id, name);
+pub fn probe_messages(stages: &[Value], id: u64, name: &str) -> String {
+    let stage = find_stage(stages, id, name);
     assert_eq!(stage["probe"]["ok"], true, "{stage}");
     let probe = &stage["probe"];
     let proofs =
@@ -301,7 +311,7 @@ pub fn final_readers(squall: &Squall) -> Vec<String> {
 }
 
 /// Lists the host resources that a run could leak: network interfaces, mounts and cgroups.
-pub fn host() -> (Vec<String>, String, Vec<PathBuf>) {
+pub fn host_resources() -> (Vec<String>, String, Vec<PathBuf>) {
     let links = std::fs::read_dir("/sys/class/net").map(|entries| {
         let mut names: Vec<String> = entries
             .flatten()
@@ -312,17 +322,17 @@ pub fn host() -> (Vec<String>, String, Vec<PathBuf>) {
     });
     let mounts = std::fs::read_to_string("/proc/self/mounts").expect("mounts can be read");
     let mut cgroups = Vec::new();
-    let mut open = vec![PathBuf::from("/sys/fs/cgroup")];
-    while let Some(folder) = open.pop() {
+    let mut pending = vec![PathBuf::from("/sys/fs/cgroup")];
+    while let Some(dir) = pending.pop() {
         for path in
-            std::fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path())
+            std::fs::read_dir(&dir).into_iter().flatten().flatten().map(|entry| entry.path())
         {
             if path.is_dir() && !path.is_symlink() {
                 if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("squall"))
                 {
                     cgroups.push(path.clone());
                 }
-                open.push(path);
+                pending.push(path);
             }
         }
     }

@@ -8,14 +8,14 @@
 use std::collections::BTreeSet;
 
 use super::imports::{PathReference, references};
-use super::{files, read, root};
+use super::{find_files, read, workspace_root};
 
 /// Each layered crate with its modules. A module may use only the modules listed before it.
 const LAYERED_CRATES: &[(&str, &[&str])] =
-    &[("harness", FLOORS), ("checker", CHECKER_LAYERS), ("nemeses", NEMESES_LAYERS)];
+    &[("harness", HARNESS_LAYERS), ("checker", CHECKER_LAYERS), ("nemeses", NEMESES_LAYERS)];
 
 /// The modules of `harness/src`, lowest layer first. Each may use only those before it.
-const FLOORS: &[&str] = &[
+const HARNESS_LAYERS: &[&str] = &[
     "build",
     "codec",
     "exit",
@@ -24,13 +24,13 @@ const FLOORS: &[&str] = &[
     "tasks",
     "log",
     "memory",
-    "patience",
+    "deadline",
     "parse",
     "seed",
     "client",
     "results",
     "image",
-    "release",
+    "download",
     "sandbox",
     "systems",
     "plan",
@@ -41,10 +41,11 @@ const FLOORS: &[&str] = &[
     "pack",
     "options",
     "model_program",
-    "judging",
+    "checking",
     "campaign",
     "doctor",
     "cli",
+    "compat",
 ];
 
 /// The top-level modules of `checker/src`, lowest layer first.
@@ -68,19 +69,20 @@ const CHECKER_LAYERS: &[&str] = &[
     "finding",
     "feeds",
     "formats",
-    "judge",
+    "check",
+    "compat",
 ];
 
 /// The top-level modules of `nemeses/src`, lowest layer first.
 const NEMESES_LAYERS: &[&str] = &[
     "awake",
     "ordered",
-    "word",
+    "shorthand",
     "error",
     "pidfd",
     "program",
     "process_table",
-    "patience",
+    "deadline",
     "seccomp",
     "netns",
     "netlink",
@@ -88,10 +90,10 @@ const NEMESES_LAYERS: &[&str] = &[
     "compose",
     "target",
     "partition",
-    "link",
+    "link_quality",
     "topology",
     "switch",
-    "links",
+    "link_control",
     "network",
     "fabric",
     "effect",
@@ -105,11 +107,13 @@ const NEMESES_LAYERS: &[&str] = &[
     "world",
     "fault",
     "receipt",
+    "compat",
 ];
 
 /// Allowed dependencies between the engines in `harness/src/campaign`, as (user, used). An engine
 /// that no other uses can be removed by deleting its directory.
-const ENGINES: &[(&str, &str)] = &[("fuzz", "shrink"), ("gate", "compare"), ("nights", "fuzz")];
+const ENGINE_DEPENDENCIES: &[(&str, &str)] =
+    &[("fuzz", "shrink"), ("gate", "compare"), ("trends", "fuzz")];
 
 /// A source file: its path relative to the crate's `src` directory, and its text.
 type SourceFile = (String, String);
@@ -125,9 +129,9 @@ struct ItemDependency<'a> {
 
 /// Reads the source files of a crate's library, except those that contain only tests.
 fn library_sources(crate_directory: &str) -> Vec<SourceFile> {
-    let source = root().join(crate_directory).join("src");
+    let source = workspace_root().join(crate_directory).join("src");
     let mut sources = Vec::new();
-    for path in files(&source, "rs") {
+    for path in find_files(&source, "rs") {
         let name = path.strip_prefix(&source).expect("the file is in `src`").display().to_string();
         let is_test = module_path(&name).iter().any(|it| *it == "tests" || it.ends_with("_tests"));
         if name != "main.rs" && !is_test {
@@ -203,8 +207,8 @@ fn modules_use_only_those_below_them() {
 }
 
 #[test]
-fn an_engine_can_be_deleted_again() {
-    let campaign = root().join("harness/src/campaign");
+fn campaign_engines_depend_on_each_other_only_as_listed() {
+    let campaign = workspace_root().join("harness/src/campaign");
     let sources = library_sources("harness");
     let mut uses = BTreeSet::new();
     for ItemDependency { module, target, .. } in item_dependencies(&sources) {
@@ -215,7 +219,7 @@ fn an_engine_can_be_deleted_again() {
             uses.insert((inner.first().copied().unwrap_or("campaign"), *used));
         }
     }
-    assert_eq!(uses, ENGINES.iter().copied().collect());
+    assert_eq!(uses, ENGINE_DEPENDENCIES.iter().copied().collect());
 }
 
 /// Returns the violations in a crate with the layers `low`, `middle` and `high`, in which

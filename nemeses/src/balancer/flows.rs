@@ -3,9 +3,9 @@
 
 use std::net::Ipv4Addr;
 
-use crate::netlink::Netlink;
+use crate::netlink::NetlinkSocket;
 use crate::netlink::socket::{CREATE, EXCLUSIVE};
-use crate::netlink::wire::Message;
+use crate::netlink::wire::NetlinkMessage;
 use crate::{Error, Result};
 
 /// `NFNL_SUBSYS_CTNETLINK`, shifted into the high byte of the message type.
@@ -37,46 +37,46 @@ const TIMEOUT_S: u32 = 24 * 3600;
 
 /// One direction of a TCP flow without NAT: a source and a destination endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Flow {
+pub(super) struct ConntrackTuple {
     pub(super) from: (Ipv4Addr, u16),
     pub(super) to: (Ipv4Addr, u16),
 }
 
 /// A handle to the conntrack table of the namespace in which it was opened.
-pub(super) struct Flows {
-    netlink: Netlink,
+pub(super) struct ConntrackTable {
+    netlink: NetlinkSocket,
 }
 
-impl Flows {
-    pub(super) fn open() -> Result<Flows> {
-        Ok(Flows { netlink: Netlink::open_netfilter()? })
+impl ConntrackTable {
+    pub(super) fn open() -> Result<ConntrackTable> {
+        Ok(ConntrackTable { netlink: NetlinkSocket::open_netfilter()? })
     }
 
     /// Deletes every entry in the table.
     pub(super) fn flush(&mut self) -> Result<()> {
-        self.netlink.request("flush the conntrack table", message(DELETE, 0)).map(drop)
+        self.netlink.request("flush the conntrack table", netfilter_message(DELETE, 0)).map(drop)
     }
 
     /// Creates an established entry for each flow whose port is still free, and returns how many
     /// were created.
-    pub(super) fn occupy(&mut self, flows: &[Flow]) -> Result<usize> {
+    pub(super) fn occupy(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_made = 0;
         for flow in flows {
             // Look it up first, which evicts an expired entry. Such an entry would block this
             // insert but not a new connection (`nf_conntrack_tuple_taken` in nf_conntrack_core.c).
-            if self.stands(flow.back())? {
+            if self.contains(flow.reversed())? {
                 continue;
             }
-            let (there, back) = (*flow, flow.back());
-            let request = message(NEW, CREATE | EXCLUSIVE)
-                .nest(TUPLE_ORIGINAL, |tuple| there.append(tuple))
-                .nest(TUPLE_REPLY, |tuple| back.append(tuple))
+            let (there, back) = (*flow, flow.reversed());
+            let request = netfilter_message(NEW, CREATE | EXCLUSIVE)
+                .nest(TUPLE_ORIGINAL, |tuple| there.encode_into(tuple))
+                .nest(TUPLE_REPLY, |tuple| back.encode_into(tuple))
                 .be32(STATUS, STATUS_ASSURED)
                 .be32(TIMEOUT, TIMEOUT_S)
                 .nest(PROTOCOL_STATE, |info| {
                     info.nest(STATE_TCP, |tcp| tcp.attribute(TCP_STATE, &[ESTABLISHED]))
                 });
-            let is_made = self.unless(
+            let is_made = self.request_tolerating(
                 nix::errno::Errno::EEXIST,
                 "occupy a port of the load balancer",
                 request,
@@ -87,11 +87,12 @@ impl Flows {
     }
 
     /// Deletes the entries of `flows` that exist, and returns how many were deleted.
-    pub(super) fn free(&mut self, flows: &[Flow]) -> Result<usize> {
+    pub(super) fn free(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_freed = 0;
         for flow in flows {
-            let request = message(DELETE, 0).nest(TUPLE_ORIGINAL, |tuple| flow.append(tuple));
-            let is_freed = self.unless(
+            let request =
+                netfilter_message(DELETE, 0).nest(TUPLE_ORIGINAL, |tuple| flow.encode_into(tuple));
+            let is_freed = self.request_tolerating(
                 nix::errno::Errno::ENOENT,
                 "free a port of the load balancer",
                 request,
@@ -102,34 +103,46 @@ impl Flows {
     }
 
     /// Counts the `flows` that are in the table.
-    pub(super) fn n_standing(&mut self, flows: &[Flow]) -> Result<usize> {
+    pub(super) fn count_present(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_standing = 0;
         for flow in flows {
-            n_standing += usize::from(self.stands(*flow)?);
+            n_standing += usize::from(self.contains(*flow)?);
         }
         Ok(n_standing)
     }
 
     /// Counts the `flows` whose port is taken, by the flow itself or another with the same reply
     /// tuple.
-    pub(super) fn n_taken(&mut self, flows: &[Flow]) -> Result<usize> {
+    pub(super) fn count_ports_taken(&mut self, flows: &[ConntrackTuple]) -> Result<usize> {
         let mut n_taken = 0;
         for flow in flows {
-            n_taken += usize::from(self.stands(flow.back())?);
+            n_taken += usize::from(self.contains(flow.reversed())?);
         }
         Ok(n_taken)
     }
 
     /// Returns whether the table has an entry with this tuple in either direction.
-    fn stands(&mut self, direction: Flow) -> Result<bool> {
-        let request = message(GET, 0).nest(TUPLE_ORIGINAL, |tuple| direction.append(tuple));
-        self.unless(nix::errno::Errno::ENOENT, "look up a port of the load balancer", request)
+    fn contains(&mut self, tuple_key: ConntrackTuple) -> Result<bool> {
+        let request =
+            netfilter_message(GET, 0).nest(TUPLE_ORIGINAL, |tuple| tuple_key.encode_into(tuple));
+        self.request_tolerating(
+            nix::errno::Errno::ENOENT,
+            "look up a port of the load balancer",
+            request,
+        )
     }
 
     /// Sends `request` and returns whether it succeeded; the `tolerated` errno yields `Ok(false)`.
-    fn unless(&mut self, fine: nix::errno::Errno, what: &str, request: Message) -> Result<bool> {
+    fn request_tolerating(
+        &mut self,
+        tolerated: nix::errno::Errno,
+        what: &str,
+        request: NetlinkMessage,
+    ) -> Result<bool> {
         match self.netlink.request(what, request) {
-            Err(Error::Refused { source, .. }) if source.raw_os_error() == Some(fine as i32) => {
+            Err(Error::Refused { source, .. })
+                if source.raw_os_error() == Some(tolerated as i32) =>
+            {
                 Ok(false)
             }
             other => other.map(|_| true),
@@ -137,12 +150,12 @@ impl Flows {
     }
 }
 
-impl Flow {
-    fn back(self) -> Flow {
-        Flow { from: self.to, to: self.from }
+impl ConntrackTuple {
+    fn reversed(self) -> ConntrackTuple {
+        ConntrackTuple { from: self.to, to: self.from }
     }
 
-    fn append(self, tuple: Message) -> Message {
+    fn encode_into(self, tuple: NetlinkMessage) -> NetlinkMessage {
         let ((from, source), (to, destination)) = (self.from, self.to);
         tuple.nest(TUPLE_IP, |ip| ip.address(IP_SOURCE, from).address(IP_DESTINATION, to)).nest(
             TUPLE_PROTOCOL,
@@ -157,6 +170,6 @@ impl Flow {
 }
 
 /// Starts a message with its `struct nfgenmsg` header: family, version and resource ID.
-fn message(kind: u16, flags: u16) -> Message {
-    Message::new(kind, flags).fixed(&[libc::AF_INET as u8, 0, 0, 0])
+fn netfilter_message(kind: u16, flags: u16) -> NetlinkMessage {
+    NetlinkMessage::new(kind, flags).fixed(&[libc::AF_INET as u8, 0, 0, 0])
 }

@@ -36,10 +36,10 @@ use std::time::Instant;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::flows::Flows;
-pub use self::probe::{BalancerProbe, BalancerReport, Through};
+use self::flows::ConntrackTable;
+pub use self::probe::{BalancedConnection, BalancerProbe, BalancerReport};
 use crate::compose::Compose;
-use crate::netlink::Netlink;
+use crate::netlink::NetlinkSocket;
 use crate::{Error, Result, netns};
 
 /// Number of SNAT source ports per node: few enough to exhaust quickly, but more than a run's
@@ -53,7 +53,7 @@ pub const PROBE_PORT: u16 = 19_999;
 /// `nf_conntrack_tcp_*` settings that disable mid-stream pickup and free closed connections' ports
 /// within seconds. With the default of two minutes, clients that reconnect often would exhaust the
 /// ports without any fault.
-const SETTINGS: [(&str, &str); 7] = [
+const CONNTRACK_SYSCTLS: [(&str, &str); 7] = [
     ("loose", "0"),
     ("timeout_syn_sent", "5"),
     ("timeout_fin_wait", "2"),
@@ -66,7 +66,8 @@ const SETTINGS: [(&str, &str); 7] = [
 /// What should be wrong with the balancer; by default nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct BalancerTrouble {
+#[schemars(rename = "BalancerTrouble")]
+pub struct BalancerFaultState {
     /// How many flushes of its flow table were asked for. Each time the number rises the table is
     /// flushed.
     #[serde(skip_serializing_if = "is_default")]
@@ -80,8 +81,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-impl Compose for BalancerTrouble {
-    fn and(&mut self, other: &BalancerTrouble) {
+impl Compose for BalancerFaultState {
+    fn and(&mut self, other: &BalancerFaultState) {
         self.flushes = self.flushes.saturating_add(other.flushes);
         self.no_ports |= other.no_ports;
     }
@@ -89,7 +90,7 @@ impl Compose for BalancerTrouble {
 
 /// The load balancer's namespace, address and backend nodes.
 #[derive(Debug)]
-pub struct Setup {
+pub struct BalancerConfig {
     /// The network namespace that client packets enter first.
     pub router: OwnedFd,
     /// The virtual IP that clients connect to.
@@ -102,53 +103,53 @@ pub struct Setup {
 
 /// A NAT load balancer into which faults can be injected.
 #[derive(Debug)]
-pub struct Balancer {
-    setup: Setup,
-    now: Mutex<Now>,
+pub struct LoadBalancer {
+    config: BalancerConfig,
+    state: Mutex<AppliedBalancerState>,
 }
 
 /// The faults currently applied to a load balancer.
 #[derive(Debug, Default)]
-struct Now {
-    trouble: BalancerTrouble,
+struct AppliedBalancerState {
+    faults: BalancerFaultState,
     /// Ports that were freed and occupied again during the current exhaustion fault.
-    n_back: usize,
+    n_reoccupied: usize,
 }
 
 /// The effect of applying a fault state to the load balancer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Rebalanced {
+pub struct BalancerChange {
     /// Number of dummy flows that were created or deleted.
     pub n_flows: usize,
     /// Time taken to apply the change, in microseconds.
     pub duration_us: u64,
 }
 
-impl Balancer {
+impl LoadBalancer {
     /// Installs the load balancer in the router's namespace.
     ///
     /// # Errors
     /// If the kernel or iptables does not support NAT.
-    pub fn open(setup: Setup, folders: &[PathBuf]) -> Result<Balancer> {
-        netns::in_namespace(&setup.router, || -> Result<()> {
-            rules::install(&setup, folders)?;
-            for (name, value) in SETTINGS {
+    pub fn open(config: BalancerConfig, program_dirs: &[PathBuf]) -> Result<LoadBalancer> {
+        netns::in_namespace(&config.router, || -> Result<()> {
+            rules::install(&config, program_dirs)?;
+            for (name, value) in CONNTRACK_SYSCTLS {
                 let path = format!("/proc/sys/net/netfilter/nf_conntrack_tcp_{name}");
                 std::fs::write(&path, value)
                     .map_err(Error::system(format!("write {value} to {path}")))?;
             }
-            let mut netlink = Netlink::open()?;
+            let mut netlink = NetlinkSocket::open()?;
             let loopback = netlink.index("lo")?;
-            netlink.add_address(loopback, setup.address, 32)
+            netlink.add_address(loopback, config.address, 32)
         })??;
-        Ok(Balancer { setup, now: Mutex::default() })
+        Ok(LoadBalancer { config, state: Mutex::default() })
     }
 
     /// Returns the virtual IP that clients connect to.
     #[must_use]
     pub fn address(&self) -> Ipv4Addr {
-        self.setup.address
+        self.config.address
     }
 
     /// Routes new client connections only to `nodes`; established ones continue. Unknown names are
@@ -156,44 +157,46 @@ impl Balancer {
     ///
     /// # Errors
     /// If iptables rejects the rules.
-    pub fn serve<'a>(
+    pub fn set_backends<'a>(
         &self,
         nodes: impl IntoIterator<Item = &'a str>,
-        folders: &[PathBuf],
+        program_dirs: &[PathBuf],
     ) -> Result<()> {
         let nodes: Vec<Ipv4Addr> =
-            nodes.into_iter().filter_map(|node| self.setup.nodes.get(node).copied()).collect();
-        netns::in_namespace(self.setup.router.as_fd(), || rules::serve(&nodes, folders))?
+            nodes.into_iter().filter_map(|node| self.config.nodes.get(node).copied()).collect();
+        netns::in_namespace(self.config.router.as_fd(), || {
+            rules::set_backends(&nodes, program_dirs)
+        })?
     }
 
     /// Brings the load balancer into the `desired` fault state.
     ///
     /// # Errors
     /// If the kernel rejects a change to the conntrack table.
-    pub fn apply(&self, wanted: BalancerTrouble) -> Result<Rebalanced> {
+    pub fn apply(&self, desired: BalancerFaultState) -> Result<BalancerChange> {
         let began = Instant::now();
-        let mut now = self.now.lock().expect("no holder of this lock panics");
-        let before = now.trouble;
-        let n_flows = netns::in_namespace(self.setup.router.as_fd(), || -> Result<usize> {
-            let mut flows = Flows::open()?;
-            let flushes = wanted.flushes > before.flushes;
+        let mut state = self.state.lock().expect("no holder of this lock panics");
+        let before = state.faults;
+        let n_flows = netns::in_namespace(self.config.router.as_fd(), || -> Result<usize> {
+            let mut flows = ConntrackTable::open()?;
+            let flushes = desired.flushes > before.flushes;
             if flushes {
                 flows.flush()?;
             }
-            let fillers = self.fillers();
-            match (wanted.no_ports, before.no_ports) {
+            let dummies = self.dummy_flows();
+            match (desired.no_ports, before.no_ports) {
                 // Occupy even if already exhausted: a flush removes the dummy flows, and closed
                 // connections free their ports.
-                (true, _) => flows.occupy(&fillers),
-                (false, true) => flows.free(&fillers),
+                (true, _) => flows.occupy(&dummies),
+                (false, true) => flows.free(&dummies),
                 _ => Ok(0),
             }
         })??;
-        now.trouble = wanted;
+        state.faults = desired;
         if !before.no_ports {
-            now.n_back = 0;
+            state.n_reoccupied = 0;
         }
-        Ok(Rebalanced {
+        Ok(BalancerChange {
             n_flows,
             duration_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
         })
@@ -204,27 +207,35 @@ impl Balancer {
     ///
     /// # Errors
     /// If the kernel rejects a change to the conntrack table.
-    pub fn refill(&self) -> Result<usize> {
-        let mut now = self.now.lock().expect("no holder of this lock panics");
-        if !now.trouble.no_ports {
+    pub fn reoccupy_ports(&self) -> Result<usize> {
+        let mut state = self.state.lock().expect("no holder of this lock panics");
+        if !state.faults.no_ports {
             return Ok(0);
         }
-        let n_back = netns::in_namespace(self.setup.router.as_fd(), || {
-            Flows::open()?.occupy(&self.fillers())
+        let n_reoccupied = netns::in_namespace(self.config.router.as_fd(), || {
+            ConntrackTable::open()?.occupy(&self.dummy_flows())
         })??;
-        now.n_back += n_back;
-        Ok(n_back)
+        state.n_reoccupied += n_reoccupied;
+        Ok(n_reoccupied)
     }
 
     /// Returns a dummy flow for every SNAT port to every node's service port and probe port.
-    fn fillers(&self) -> Vec<flows::Flow> {
+    fn dummy_flows(&self) -> Vec<flows::ConntrackTuple> {
         let ports = || FIRST_PORT..FIRST_PORT + N_PORTS;
         let to = self
-            .setup
+            .config
             .nodes
             .values()
-            .flat_map(|node| [(*node, self.setup.port), (*node, PROBE_PORT)]);
+            .flat_map(|node| [(*node, self.config.port), (*node, PROBE_PORT)]);
         let all = to.flat_map(|to| ports().map(move |port| (port, to)));
-        all.map(|(port, to)| flows::Flow { from: (self.setup.address, port), to }).collect()
+        all.map(|(port, to)| flows::ConntrackTuple { from: (self.config.address, port), to })
+            .collect()
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    BalancedConnection as Through, BalancerChange as Rebalanced, BalancerConfig as Setup,
+    BalancerFaultState as BalancerTrouble, LoadBalancer as Balancer,
+};

@@ -7,28 +7,28 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::{BalancerTrouble, PROBE_PORT};
-use crate::effect::Bound;
-use crate::patience::Patience;
-use crate::{Error, Result, Target, netns};
+use super::{BalancerFaultState, PROBE_PORT};
+use crate::deadline::AdaptiveDeadline;
+use crate::effect::MeasurementBound;
+use crate::{Error, Result, TargetNode, netns};
 
 /// Timeout of a connection attempt that should succeed; allows for one SYN retransmission at 1 s.
-const CONNECT_LIMIT: Duration = Duration::from_millis(1_500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Timeout of first attempts, and of attempts that should fail. Connecting takes 0.2 ms when idle.
-const SILENCE: Duration = Duration::from_millis(300);
-const LOOK: Duration = Duration::from_millis(2);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Makes test connections through the load balancer to its own listeners on all nodes.
 #[derive(Debug)]
 pub struct BalancerProbe {
-    clients: Target,
+    clients: TargetNode,
     address: Ipv4Addr,
     listeners: Vec<TcpListener>,
 }
 
 /// Both ends of a test connection through the load balancer.
 #[derive(Debug)]
-pub struct Through {
+pub struct BalancedConnection {
     client: TcpStream,
     server: TcpStream,
 }
@@ -40,23 +40,23 @@ pub struct BalancerReport {
     /// Whether every measurement was within its bounds.
     pub ok: bool,
     /// The measurements, each with its expected range.
-    pub seen: Vec<Bound>,
+    pub seen: Vec<MeasurementBound>,
     /// Duration of the verification, in microseconds.
     pub took_us: u64,
 }
 
-const LET_THROUGH: &str = "new connections forwarded";
+const FORWARDED_LABEL: &str = "new connections forwarded";
 
-fn none_through(n_through: usize) -> Bound {
-    Bound::new(LET_THROUGH, n_through as u64, (0, Some(0)))
+fn expect_none_forwarded(n_forwarded: usize) -> MeasurementBound {
+    MeasurementBound::new(FORWARDED_LABEL, n_forwarded as u64, (0, Some(0)))
 }
 
 impl BalancerReport {
     /// Builds the report of a verification that started at `began`.
-    pub(super) fn of(seen: Vec<Bound>, began: Instant) -> BalancerReport {
+    pub(super) fn new(measurements: Vec<MeasurementBound>, began: Instant) -> BalancerReport {
         BalancerReport {
-            ok: seen.iter().all(Bound::holds),
-            seen,
+            ok: measurements.iter().all(MeasurementBound::holds),
+            seen: measurements,
             took_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
         }
     }
@@ -67,8 +67,12 @@ impl BalancerProbe {
     ///
     /// # Errors
     /// If a namespace cannot be entered, or the port is in use.
-    pub fn open(clients: Target, nodes: &[Target], address: Ipv4Addr) -> Result<BalancerProbe> {
-        let listen = |node: &Target| -> Result<TcpListener> {
+    pub fn open(
+        clients: TargetNode,
+        nodes: &[TargetNode],
+        address: Ipv4Addr,
+    ) -> Result<BalancerProbe> {
+        let listen = |node: &TargetNode| -> Result<TcpListener> {
             let listener = netns::in_namespace(netns::open(&node.namespace)?, || {
                 TcpListener::bind((node.address, PROBE_PORT))
             })?;
@@ -91,8 +95,8 @@ impl BalancerProbe {
     /// Returns the time needed to reach a node even if other faults partition all the others from
     /// the clients: one connection timeout per node, plus one.
     #[must_use]
-    pub fn bound(&self) -> Duration {
-        CONNECT_LIMIT * self.n_tries()
+    pub fn reach_timeout(&self) -> Duration {
+        CONNECT_TIMEOUT * self.n_tries()
     }
 
     /// Returns a number of connection attempts after which round robin has tried every node.
@@ -104,43 +108,46 @@ impl BalancerProbe {
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered.
-    pub fn prepare(&self, bound: Duration) -> Result<Option<Through>> {
-        self.find_a_way(&Patience::new(bound))
+    pub fn prepare(&self, timeout: Duration) -> Result<Option<BalancedConnection>> {
+        self.connect_with_retries(&AdaptiveDeadline::new(timeout))
     }
 
     /// Retries until a connection succeeds. Each attempt goes to the next node, which another fault
     /// may have partitioned, so every node first gets a short attempt.
-    fn find_a_way(&self, limit: &Patience) -> Result<Option<Through>> {
+    fn connect_with_retries(
+        &self,
+        deadline: &AdaptiveDeadline,
+    ) -> Result<Option<BalancedConnection>> {
         let mut short_tries = self.n_tries();
-        while !limit.is_over() {
-            let try_for = if short_tries > 0 { SILENCE } else { CONNECT_LIMIT };
+        while !deadline.is_over() {
+            let attempt_timeout = if short_tries > 0 { SHORT_TIMEOUT } else { CONNECT_TIMEOUT };
             short_tries = short_tries.saturating_sub(1);
-            if let Some(through) = self.connect(limit, try_for)? {
-                return Ok(Some(through));
+            if let Some(connection) = self.connect(deadline, attempt_timeout)? {
+                return Ok(Some(connection));
             }
         }
         Ok(None)
     }
 
     /// Attempts concurrent connections, enough to cover every node, and returns how many succeed.
-    fn n_let_through(&self) -> Result<usize> {
+    fn count_forwarded(&self) -> Result<usize> {
         let address = SocketAddr::from((self.address, PROBE_PORT));
         let namespace = netns::open(&self.clients.namespace)?;
         let try_one = || {
             netns::in_namespace(&namespace, || {
-                TcpStream::connect_timeout(&address, SILENCE).is_ok()
+                TcpStream::connect_timeout(&address, SHORT_TIMEOUT).is_ok()
             })
         };
         std::thread::scope(|scope| {
             let tries: Vec<_> = (0..self.n_tries()).map(|_| scope.spawn(try_one)).collect();
-            let mut n_through = 0;
+            let mut n_forwarded = 0;
             for one in tries {
-                let through = one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-                n_through += usize::from(through?);
+                let connected = one.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                n_forwarded += usize::from(connected?);
             }
             // Close both ends, so that the connections free their ports.
-            while self.accepted().is_some() {}
-            Ok(n_through)
+            while self.try_accept().is_some() {}
+            Ok(n_forwarded)
         })
     }
 
@@ -150,18 +157,20 @@ impl BalancerProbe {
     /// If the clients' namespace cannot be entered.
     pub fn prove_exhausted(&self) -> Result<BalancerReport> {
         let began = Instant::now();
-        Ok(BalancerReport::of(vec![none_through(self.n_let_through()?)], began))
+        Ok(BalancerReport::new(vec![expect_none_forwarded(self.count_forwarded()?)], began))
     }
 
     /// Opens `n` connections and returns how many distinct nodes they reach.
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered.
-    pub fn spread(&self, n: usize, bound: Duration) -> Result<usize> {
+    pub fn count_reached_nodes(&self, n: usize, timeout: Duration) -> Result<usize> {
         let mut nodes = std::collections::BTreeSet::new();
         for _ in 0..n {
-            if let Some(through) = self.connect(&Patience::new(bound), CONNECT_LIMIT)? {
-                nodes.extend(through.server.local_addr().ok().map(|address| address.ip()));
+            if let Some(connection) =
+                self.connect(&AdaptiveDeadline::new(timeout), CONNECT_TIMEOUT)?
+            {
+                nodes.extend(connection.server.local_addr().ok().map(|address| address.ip()));
             }
         }
         Ok(nodes.len())
@@ -173,88 +182,104 @@ impl BalancerProbe {
     ///
     /// # Errors
     /// If the clients' namespace cannot be entered, or `refill` fails.
-    pub fn prove(
+    pub fn verify_transition(
         &self,
-        (before, now): (BalancerTrouble, BalancerTrouble),
-        standing: Option<Through>,
-        bound: Duration,
+        (before, now): (BalancerFaultState, BalancerFaultState),
+        established: Option<BalancedConnection>,
+        timeout: Duration,
         refill: impl Fn() -> Result<()>,
     ) -> Result<BalancerReport> {
-        let (began, limit) = (Instant::now(), Patience::new(bound));
+        let (began, deadline) = (Instant::now(), AdaptiveDeadline::new(timeout));
         let mut seen = Vec::new();
         let flushed = now.flushes > before.flushes;
-        if let Some(mut through) = standing {
+        if let Some(mut connection) = established {
             let (what, expected) = if flushed {
                 ("established connections that were reset", (1, Some(1)))
             } else {
                 ("established connections that still work", (1, Some(1)))
             };
-            let holds = if flushed { through.is_reset(bound) } else { through.carries(bound) };
-            seen.push(Bound::new(what, holds.into(), expected));
+            let holds = if flushed {
+                connection.is_reset(timeout)
+            } else {
+                connection.delivers_data(timeout)
+            };
+            seen.push(MeasurementBound::new(what, holds.into(), expected));
         } else if flushed && !before.no_ports {
-            seen.push(Bound::new("connections established before the fault", 0, (1, Some(1))));
+            seen.push(MeasurementBound::new(
+                "connections established before the fault",
+                0,
+                (1, Some(1)),
+            ));
         }
         seen.push(if now.no_ports {
-            let mut n_through = self.n_let_through()?;
-            while n_through > 0 && !limit.is_over() {
+            let mut n_forwarded = self.count_forwarded()?;
+            while n_forwarded > 0 && !deadline.is_over() {
                 // Retry slowly: each attempt holds a port for a while, and must not itself exhaust
                 // them.
-                std::thread::sleep(SILENCE);
+                std::thread::sleep(SHORT_TIMEOUT);
                 refill()?;
-                n_through = self.n_let_through()?;
+                n_forwarded = self.count_forwarded()?;
             }
-            none_through(n_through)
+            expect_none_forwarded(n_forwarded)
         } else {
             let mut carries = false;
-            while !carries && !limit.is_over() {
-                let through = self.find_a_way(&limit)?;
-                carries = through.is_some_and(|mut through| through.carries(bound));
+            while !carries && !deadline.is_over() {
+                let connection = self.connect_with_retries(&deadline)?;
+                carries =
+                    connection.is_some_and(|mut connection| connection.delivers_data(timeout));
             }
-            Bound::new(LET_THROUGH, carries.into(), (1, Some(1)))
+            MeasurementBound::new(FORWARDED_LABEL, carries.into(), (1, Some(1)))
         });
-        Ok(BalancerReport::of(seen, began))
+        Ok(BalancerReport::new(seen, began))
     }
 
     /// Makes one connection attempt and accepts its server end.
-    fn connect(&self, limit: &Patience, try_for: Duration) -> Result<Option<Through>> {
+    fn connect(
+        &self,
+        deadline: &AdaptiveDeadline,
+        attempt_timeout: Duration,
+    ) -> Result<Option<BalancedConnection>> {
         // Discard connections left over from earlier attempts.
-        while self.accepted().is_some() {}
+        while self.try_accept().is_some() {}
         let address = SocketAddr::from((self.address, PROBE_PORT));
         let namespace = netns::open(&self.clients.namespace)?;
-        let Ok(client) =
-            netns::in_namespace(&namespace, || TcpStream::connect_timeout(&address, try_for))?
+        let Ok(client) = netns::in_namespace(&namespace, || {
+            TcpStream::connect_timeout(&address, attempt_timeout)
+        })?
         else {
             return Ok(None);
         };
-        while !limit.is_over() {
-            if let Some(server) = self.accepted() {
+        while !deadline.is_over() {
+            if let Some(server) = self.try_accept() {
                 for end in [&client, &server] {
                     end.set_nonblocking(true)
                         .map_err(Error::system("make a probe socket non-blocking"))?;
                 }
-                return Ok(Some(Through { client, server }));
+                return Ok(Some(BalancedConnection { client, server }));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(None)
     }
 
-    fn accepted(&self) -> Option<TcpStream> {
+    fn try_accept(&self) -> Option<TcpStream> {
         self.listeners.iter().find_map(|listener| listener.accept().ok().map(|(server, _)| server))
     }
 }
 
-impl Through {
+impl BalancedConnection {
     /// Returns whether data sent by the client reaches the server.
-    fn carries(&mut self, bound: Duration) -> bool {
-        let limit = Patience::new(bound);
+    fn delivers_data(&mut self, timeout: Duration) -> bool {
+        let deadline = AdaptiveDeadline::new(timeout);
         if self.client.write_all(b"x").is_err() {
             return false;
         }
-        while !limit.is_over() {
+        while !deadline.is_over() {
             match self.server.read(&mut [0; 8]) {
                 Ok(n) => return n > 0,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(LOOK),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    std::thread::sleep(POLL_INTERVAL)
+                }
                 Err(_) => return false,
             }
         }
@@ -262,9 +287,9 @@ impl Through {
     }
 
     /// Returns whether the client gets a connection reset when it sends data.
-    fn is_reset(&mut self, bound: Duration) -> bool {
-        let limit = Patience::new(bound);
-        while !limit.is_over() {
+    fn is_reset(&mut self, timeout: Duration) -> bool {
+        let deadline = AdaptiveDeadline::new(timeout);
+        while !deadline.is_over() {
             if self.client.write_all(b"x").is_err_and(|error| error.kind() != ErrorKind::WouldBlock)
             {
                 return true;
@@ -276,7 +301,7 @@ impl Through {
             {
                 return true;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         false
     }

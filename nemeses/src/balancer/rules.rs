@@ -6,34 +6,34 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{FIRST_PORT, N_PORTS, PROBE_PORT, Setup};
-use crate::program::{find, run};
+use super::{BalancerConfig, FIRST_PORT, N_PORTS, PROBE_PORT};
+use crate::program::{find_program, run_program};
 use crate::{Error, Result};
 
 /// Timeout of `iptables-restore`. A commit takes 3 ms, but a hundred times that under load.
-const PROGRAM_LIMIT: Duration = Duration::from_secs(5);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHAIN: &str = "SQUALL-LB";
 /// A separate round-robin chain, so that n probes reach all n nodes whatever the clients do.
 const PROBES_CHAIN: &str = "SQUALL-LB-PROBES";
 
 /// Installs the rules in the calling thread's namespace.
-pub(super) fn install(setup: &Setup, folders: &[PathBuf]) -> Result<()> {
-    commit_by_any(&table(setup), folders)
+pub(super) fn install(config: &BalancerConfig, program_dirs: &[PathBuf]) -> Result<()> {
+    commit_with_any_variant(&nat_table(config), program_dirs)
 }
 
 /// Routes new client connections only to `nodes`. With no nodes, they are refused.
-pub(super) fn serve(nodes: &[Ipv4Addr], folders: &[PathBuf]) -> Result<()> {
+pub(super) fn set_backends(nodes: &[Ipv4Addr], program_dirs: &[PathBuf]) -> Result<()> {
     // Declaring a chain flushes it, and the whole update is atomic.
-    let text = format!("*nat\n:{CHAIN} - [0:0]\n{}COMMIT\n", turns(CHAIN, nodes));
-    commit_by_any(&text, folders)
+    let text = format!("*nat\n:{CHAIN} - [0:0]\n{}COMMIT\n", round_robin_rules(CHAIN, nodes));
+    commit_with_any_variant(&text, program_dirs)
 }
 
 /// Commits `table` with the first `iptables-restore` variant that works, which never changes.
-fn commit_by_any(table: &str, folders: &[PathBuf]) -> Result<()> {
+fn commit_with_any_variant(table: &str, program_dirs: &[PathBuf]) -> Result<()> {
     let mut refused = Vec::new();
     // Plain `iptables-restore` is whichever variant the machine prefers.
     for name in ["iptables-legacy-restore", "iptables-nft-restore", "iptables-restore"] {
-        let Some(program) = find(name, folders) else { continue };
+        let Some(program) = find_program(name, program_dirs) else { continue };
         match commit(&program, table) {
             Ok(()) => return Ok(()),
             Err(error) => refused.push(format!("{name}: {error}")),
@@ -50,32 +50,32 @@ fn commit_by_any(table: &str, folders: &[PathBuf]) -> Result<()> {
 }
 
 fn commit(program: &Path, table: &str) -> Result<()> {
-    run(program, &["--noflush", "-w", "3"], table, PROGRAM_LIMIT).map(drop)
+    run_program(program, &["--noflush", "-w", "3"], table, RESTORE_TIMEOUT).map(drop)
 }
 
 /// Builds round-robin DNAT rules: of n nodes, the first takes every n-th connection, the second
 /// every (n-1)-th of the rest, and so on.
-fn turns(chain: &str, nodes: &[Ipv4Addr]) -> String {
-    let rule = |(place, node): (usize, &Ipv4Addr)| {
-        let left = nodes.len() - place;
-        let turn = if left > 1 {
+fn round_robin_rules(chain: &str, nodes: &[Ipv4Addr]) -> String {
+    let rule = |(index, node): (usize, &Ipv4Addr)| {
+        let left = nodes.len() - index;
+        let nth_match = if left > 1 {
             format!("-m statistic --mode nth --every {left} --packet 0 ")
         } else {
             String::new()
         };
-        format!("-A {chain} -p tcp {turn}-j DNAT --to-destination {node}\n")
+        format!("-A {chain} -p tcp {nth_match}-j DNAT --to-destination {node}\n")
     };
     nodes.iter().enumerate().map(rule).collect()
 }
 
-fn table(setup: &Setup) -> String {
-    let vip = setup.address;
-    let nodes: Vec<Ipv4Addr> = setup.nodes.values().copied().collect();
+fn nat_table(config: &BalancerConfig) -> String {
+    let vip = config.address;
+    let nodes: Vec<Ipv4Addr> = config.nodes.values().copied().collect();
     let mut text = format!("*nat\n:{CHAIN} - [0:0]\n:{PROBES_CHAIN} - [0:0]\n");
     let mut line = |line: String| writeln!(text, "{line}").expect("a String takes everything");
-    for (port, chain) in [(setup.port, CHAIN), (PROBE_PORT, PROBES_CHAIN)] {
+    for (port, chain) in [(config.port, CHAIN), (PROBE_PORT, PROBES_CHAIN)] {
         line(format!("-A PREROUTING -d {vip}/32 -p tcp -m tcp --dport {port} -j {chain}"));
-        line(turns(chain, &nodes).trim_end().to_owned());
+        line(round_robin_rules(chain, &nodes).trim_end().to_owned());
     }
     let last = FIRST_PORT + N_PORTS - 1;
     line(format!(
@@ -94,14 +94,14 @@ mod tests {
     #[test]
     fn every_node_has_its_turn_and_only_its_own_port_is_balanced() {
         let node = |number: u8| (format!("n{number}"), Ipv4Addr::new(10, 0, 0, number));
-        let setup = Setup {
+        let config = BalancerConfig {
             // No rule is installed here.
             router: std::fs::File::open("/dev/null").unwrap().into(),
             address: Ipv4Addr::new(10, 0, 0, 9),
             port: 7000,
             nodes: BTreeMap::from([node(1), node(2), node(3)]),
         };
-        insta::assert_snapshot!(table(&setup), @r"
+        insta::assert_snapshot!(nat_table(&config), @r"
         *nat
         :SQUALL-LB - [0:0]
         :SQUALL-LB-PROBES - [0:0]

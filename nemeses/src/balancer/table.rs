@@ -5,40 +5,40 @@
 use std::os::fd::AsFd;
 use std::time::Instant;
 
-use super::flows::Flows;
-use super::{Balancer, BalancerProbe, BalancerReport, BalancerTrouble, N_PORTS};
-use crate::effect::Bound;
+use super::flows::ConntrackTable;
+use super::{BalancerFaultState, BalancerProbe, BalancerReport, LoadBalancer, N_PORTS};
+use crate::effect::MeasurementBound;
 use crate::{Result, netns};
 
-impl Balancer {
+impl LoadBalancer {
     /// Checks in the conntrack table that no port is free during exhaustion, and that no dummy flow
     /// remains otherwise.
     ///
     /// # Errors
     /// If the conntrack table cannot be read.
-    pub fn look_up(&self, now: BalancerTrouble) -> Result<BalancerReport> {
+    pub fn verify_table(&self, expected: BalancerFaultState) -> Result<BalancerReport> {
         let began = Instant::now();
-        let fillers = self.fillers();
-        let count = || -> Result<Bound> {
-            let mut flows = Flows::open()?;
-            Ok(if now.no_ports {
-                let n_free = fillers.len() - flows.n_taken(&fillers)?;
-                Bound::new(
+        let dummies = self.dummy_flows();
+        let count = || -> Result<MeasurementBound> {
+            let mut flows = ConntrackTable::open()?;
+            Ok(if expected.no_ports {
+                let n_free = dummies.len() - flows.count_ports_taken(&dummies)?;
+                MeasurementBound::new(
                     "free ports, according to the conntrack table",
                     n_free as u64,
                     (0, Some(0)),
                 )
             } else {
-                let n_used = flows.n_standing(&fillers)?;
-                Bound::new(
+                let n_used = flows.count_present(&dummies)?;
+                MeasurementBound::new(
                     "occupied ports, according to the conntrack table",
                     n_used as u64,
                     (0, Some(0)),
                 )
             })
         };
-        let seen = netns::in_namespace(self.setup.router.as_fd(), count)??;
-        Ok(BalancerReport::of(vec![seen], began))
+        let seen = netns::in_namespace(self.config.router.as_fd(), count)??;
+        Ok(BalancerReport::new(vec![seen], began))
     }
 
     /// Verifies that port exhaustion still holds, given periodic calls to
@@ -51,12 +51,12 @@ impl Balancer {
     /// If the conntrack table cannot be read or changed, or the probe fails.
     pub fn prove_still_exhausted(&self, probe: Option<&BalancerProbe>) -> Result<BalancerReport> {
         let began = Instant::now();
-        let n_back = self.refill()? as u64;
+        let n_freed = self.reoccupy_ports()? as u64;
         // Clients hold fewer than `N_PORTS` ports, so freeing all of a node's ports exceeds this
         // bound.
-        let mut seen = vec![Bound::new(
+        let mut seen = vec![MeasurementBound::new(
             "ports that became free since Squall last occupied all free ports",
-            n_back,
+            n_freed,
             (0, Some(N_PORTS.into())),
         )];
         seen.extend(match probe {
@@ -64,22 +64,22 @@ impl Balancer {
                 let mut report = probe.prove_exhausted()?;
                 if !report.ok {
                     // A port may have been freed just now.
-                    self.refill()?;
+                    self.reoccupy_ports()?;
                     report = probe.prove_exhausted()?;
                 }
                 report.seen
             }
             None => {
-                let exhausted = BalancerTrouble { flushes: 0, no_ports: true };
-                self.look_up(exhausted)?.seen
+                let exhausted = BalancerFaultState { flushes: 0, no_ports: true };
+                self.verify_table(exhausted)?.seen
             }
         });
-        let n_all = self.now.lock().expect("no holder of this lock panics").n_back as u64;
-        seen.push(Bound::new(
+        let n_all = self.state.lock().expect("no holder of this lock panics").n_reoccupied as u64;
+        seen.push(MeasurementBound::new(
             "ports that became free during the fault and that Squall occupied again",
             n_all,
             (0, None),
         ));
-        Ok(BalancerReport::of(seen, began))
+        Ok(BalancerReport::new(seen, began))
     }
 }

@@ -27,27 +27,36 @@
 //! - [`spawn`], [`LauncherTracer`]: installing the redirect at the exec stop
 //! - [`count_bypasses`]: detecting clock reads that bypass the redirect
 
-mod course;
+mod bypass;
+mod evidence;
 mod page;
-mod past;
-mod seen;
 mod skew;
 mod slot;
+mod trajectory;
 
 #[cfg(target_arch = "x86_64")]
 mod redirect;
 #[cfg(not(target_arch = "x86_64"))]
-#[path = "elsewhere.rs"]
+#[path = "unsupported.rs"]
 mod redirect;
 
-pub use course::Course;
-pub(crate) use page::read_slot;
-pub use page::{Page, Set, true_ns};
-pub use past::Past;
-pub use redirect::{Follower, count_past, spawn, supported};
-pub use seen::{By, Look, Reading, Seen};
-pub use skew::{Skew, Strobe};
-pub use slot::Slot;
+pub use bypass::ClockBypasses;
+pub use evidence::{ClockEvidence, ClockReading, ClockReadingSource, ReadingVerdict};
+pub(crate) use page::read_active_params;
+pub use page::{ClockChange, ClockPage, true_time_ns};
+pub use redirect::{LauncherTracer, count_bypasses, spawn, supported};
+pub use skew::{ClockSkew, Strobe};
+pub use slot::ClockParams;
+pub use trajectory::ClockTrajectory;
 
 /// The CPU architecture on which clocks can be redirected; see [`supported`].
 pub const ARCHITECTURE: &str = "x86-64";
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ClockBypasses as Past, ClockChange as Set, ClockEvidence as Seen, ClockPage as Page,
+    ClockParams as Slot, ClockReading as Reading, ClockReadingSource as By, ClockSkew as Skew,
+    ClockTrajectory as Course, LauncherTracer as Follower, ReadingVerdict as Look,
+    count_bypasses as count_past, true_time_ns as true_ns,
+};

@@ -16,43 +16,43 @@ use std::time::Instant;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use super::course::Course;
-use super::skew::Skew;
-use super::slot::{SLOT_BYTES, Slot};
+use super::skew::ClockSkew;
+use super::slot::{ClockParams, SLOT_BYTES};
+use super::trajectory::ClockTrajectory;
 use crate::{Error, Result};
 
 /// Size of a memory page on x86-64.
 pub(super) const PAGE_BYTES: u64 = 4096;
 const MAGIC: &[u8; 8] = b"sqclock1";
-const INDEX_AT: u64 = 8;
-const SLOTS_AT: u64 = 64;
+const INDEX_OFFSET: u64 = 8;
+const SLOTS_OFFSET: u64 = 64;
 
 /// The writer's handle to the shared file that controls a node's wall clock.
 #[derive(Debug)]
-pub struct Page {
+pub struct ClockPage {
     file: File,
     path: PathBuf,
     index: u32,
-    course: Course,
+    trajectory: ClockTrajectory,
 }
 
 /// The record of one change to a node's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Set {
+pub struct ClockChange {
     /// The skew in effect after the change.
-    pub skew: Skew,
+    pub skew: ClockSkew,
     /// Time taken to apply the change, in nanoseconds.
     pub duration_ns: u64,
 }
 
-impl Page {
+impl ClockPage {
     /// Creates the file with no skew. Prefer a tmpfs: on a real disk the page is subject to
     /// writeback.
     ///
     /// # Errors
     /// If the file exists or cannot be created.
-    pub fn create(path: &Path) -> Result<Page> {
+    pub fn create(path: &Path) -> Result<ClockPage> {
         let fail = || format!("create the shared clock file {}", path.display());
         let file = OpenOptions::new()
             .read(true)
@@ -64,7 +64,12 @@ impl Page {
             .map_err(Error::system(fail()))?;
         file.set_len(PAGE_BYTES).map_err(Error::system(fail()))?;
         file.write_all_at(MAGIC, 0).map_err(Error::system(fail()))?;
-        Ok(Page { file, path: path.to_owned(), index: 0, course: Course::default() })
+        Ok(ClockPage {
+            file,
+            path: path.to_owned(),
+            index: 0,
+            trajectory: ClockTrajectory::default(),
+        })
     }
 
     /// Returns the path of the shared file.
@@ -75,8 +80,8 @@ impl Page {
 
     /// Returns the skew currently in effect.
     #[must_use]
-    pub fn skew(&self) -> &Skew {
-        self.course.skew()
+    pub fn skew(&self) -> &ClockSkew {
+        self.trajectory.skew()
     }
 
     /// Applies `skew` atomically to all processes of the node, continuing from the previous skew as
@@ -84,27 +89,27 @@ impl Page {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn set(&mut self, skew: &Skew) -> Result<Set> {
+    pub fn set(&mut self, skew: &ClockSkew) -> Result<ClockChange> {
         let start = Instant::now();
-        let course = self.course.set(skew, true_ns());
+        let trajectory = self.trajectory.with_skew(skew, true_time_ns());
         let index = self.index.wrapping_add(1);
-        self.write(&course.slot().bytes(), slot_at(index))?;
-        self.write(&index.to_le_bytes(), INDEX_AT)?;
+        self.write(&trajectory.params().to_bytes(), slot_offset(index))?;
+        self.write(&index.to_le_bytes(), INDEX_OFFSET)?;
         let duration_ns = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        (self.index, self.course) = (index, course);
-        Ok(Set { skew: skew.clone(), duration_ns })
+        (self.index, self.trajectory) = (index, trajectory);
+        Ok(ClockChange { skew: skew.clone(), duration_ns })
     }
 
     /// Returns the clock parameters currently in effect.
     #[must_use]
-    pub fn slot(&self) -> Slot {
-        self.course.slot()
+    pub fn params(&self) -> ClockParams {
+        self.trajectory.params()
     }
 
-    /// Returns the node's time at true time `true_ns`, both in ns since the Unix epoch.
+    /// Returns the node's time at true time `true_time_ns`, both in ns since the Unix epoch.
     #[must_use]
-    pub fn shows(&self, true_ns: i64) -> i64 {
-        self.course.slot().shows(true_ns)
+    pub fn skewed_time_ns(&self, true_ns: i64) -> i64 {
+        self.trajectory.params().skewed_time_ns(true_ns)
     }
 
     fn write(&self, bytes: &[u8], at: u64) -> Result<()> {
@@ -114,27 +119,27 @@ impl Page {
 }
 
 /// Reads the active parameters from a clock page file, retrying if they change meanwhile.
-pub(crate) fn read_slot(page: &File) -> Option<Slot> {
+pub(crate) fn read_active_params(page: &File) -> Option<ClockParams> {
     let index = || {
         let mut bytes = [0; 4];
-        page.read_exact_at(&mut bytes, INDEX_AT).ok().map(|()| u32::from_le_bytes(bytes))
+        page.read_exact_at(&mut bytes, INDEX_OFFSET).ok().map(|()| u32::from_le_bytes(bytes))
     };
     loop {
         let (before, mut slot) = (index()?, [0; SLOT_BYTES]);
-        page.read_exact_at(&mut slot, slot_at(before)).ok()?;
+        page.read_exact_at(&mut slot, slot_offset(before)).ok()?;
         if index()? == before {
-            return Some(Slot::parse(&slot));
+            return Some(ClockParams::from_bytes(&slot));
         }
     }
 }
 
-fn slot_at(index: u32) -> u64 {
-    SLOTS_AT + u64::from(index % 2) * SLOT_BYTES as u64
+fn slot_offset(index: u32) -> u64 {
+    SLOTS_OFFSET + u64::from(index % 2) * SLOT_BYTES as u64
 }
 
 /// Returns the true time in ns since the Unix epoch. The caller's own clock must not be redirected.
 #[must_use]
-pub fn true_ns() -> i64 {
+pub fn true_time_ns() -> i64 {
     let now = clock_gettime(ClockId::Realtime);
     now.tv_sec * 1_000_000_000 + now.tv_nsec
 }
@@ -143,48 +148,51 @@ pub fn true_ns() -> i64 {
 mod tests {
     use super::*;
 
-    fn jump(offset_ms: i64) -> Skew {
-        Skew { offset_ms, ..Skew::default() }
+    fn jump(offset_ms: i64) -> ClockSkew {
+        ClockSkew { offset_ms, ..ClockSkew::default() }
     }
 
-    fn in_force(path: &Path) -> Slot {
+    fn active_params(path: &Path) -> ClockParams {
         let bytes = std::fs::read(path).unwrap();
         assert_eq!(&bytes[..8], MAGIC);
         let index = u32::from_le_bytes(bytes[8..12].try_into().unwrap());
-        let at = usize::try_from(slot_at(index)).unwrap();
-        Slot::parse(bytes[at..at + SLOT_BYTES].try_into().unwrap())
+        let at = usize::try_from(slot_offset(index)).unwrap();
+        ClockParams::from_bytes(bytes[at..at + SLOT_BYTES].try_into().unwrap())
     }
 
     #[test]
-    fn a_set_fills_the_other_slot_before_it_counts() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("n1");
-        let mut page = Page::create(&path).unwrap();
-        assert_eq!(in_force(&path), Slot::default());
+    fn a_change_fills_the_inactive_slot_before_activating_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("n1");
+        let mut page = ClockPage::create(&path).unwrap();
+        assert_eq!(active_params(&path), ClockParams::default());
         for offset_ms in [5, -7, 9] {
-            let before = in_force(&path);
+            let before = active_params(&path);
             let set = page.set(&jump(offset_ms)).unwrap();
             assert_eq!((set.skew, page.skew()), (jump(offset_ms), &jump(offset_ms)));
-            assert_eq!(in_force(&path).offset_ns, offset_ms * 1_000_000);
+            assert_eq!(active_params(&path).offset_ns, offset_ms * 1_000_000);
             let bytes = std::fs::read(&path).unwrap();
-            let other = usize::try_from(slot_at(page.index + 1)).unwrap();
+            let other = usize::try_from(slot_offset(page.index + 1)).unwrap();
             assert_eq!(
-                Slot::parse(bytes[other..other + SLOT_BYTES].try_into().unwrap()),
+                ClockParams::from_bytes(bytes[other..other + SLOT_BYTES].try_into().unwrap()),
                 before,
                 "who reads the old slot still finds it whole"
             );
         }
-        page.set(&Skew::default()).unwrap();
-        assert_eq!(page.shows(1_234), 1_234);
-        assert_eq!(in_force(&path), Slot { base_ns: in_force(&path).base_ns, ..Slot::default() });
+        page.set(&ClockSkew::default()).unwrap();
+        assert_eq!(page.skewed_time_ns(1_234), 1_234);
+        assert_eq!(
+            active_params(&path),
+            ClockParams { base_ns: active_params(&path).base_ns, ..ClockParams::default() }
+        );
     }
 
     #[test]
-    fn an_existing_page_is_not_taken_for_ones_own() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("n1");
-        let _page = Page::create(&path).unwrap();
-        let error = Page::create(&path).unwrap_err().to_string();
+    fn creating_a_page_fails_if_the_file_exists() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("n1");
+        let _page = ClockPage::create(&path).unwrap();
+        let error = ClockPage::create(&path).unwrap_err().to_string();
         assert!(error.contains("create the shared clock file") && error.contains("n1"), "{error}");
     }
 }

@@ -15,7 +15,7 @@ const PERIOD_MS_MAX: u32 = 3_600_000;
 /// The deviation of a node's wall clock from the true time. The default is no deviation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Skew {
+pub struct ClockSkew {
     /// Fixed offset in milliseconds; negative if the clock is behind.
     #[serde(skip_serializing_if = "is_zero")]
     pub offset_ms: i64,
@@ -41,8 +41,8 @@ pub struct Strobe {
 }
 
 /// Offsets and drifts add up within their limits, any freeze applies, and the later strobe wins.
-impl Compose for Skew {
-    fn and(&mut self, other: &Skew) {
+impl Compose for ClockSkew {
+    fn and(&mut self, other: &ClockSkew) {
         self.offset_ms =
             self.offset_ms.saturating_add(other.offset_ms).clamp(-OFFSET_MS_MAX, OFFSET_MS_MAX);
         self.drift_ppm =
@@ -56,11 +56,11 @@ fn is_zero(value: &i64) -> bool {
     *value == 0
 }
 
-impl Skew {
+impl ClockSkew {
     /// Returns whether the skew has no effect.
     #[must_use]
     pub fn is_none(&self) -> bool {
-        *self == Skew::default()
+        *self == ClockSkew::default()
     }
 
     /// Checks that a user-supplied skew is within range and has an effect.
@@ -95,7 +95,7 @@ impl Skew {
 
     /// Returns whether two skews differ only in their offset, so that a drift or freeze can
     /// continue.
-    pub(super) fn runs_as(&self, other: &Skew) -> bool {
+    pub(super) fn differs_only_in_offset(&self, other: &ClockSkew) -> bool {
         (self.drift_ppm, self.strobe, self.frozen) == (other.drift_ppm, other.strobe, other.frozen)
     }
 }
@@ -104,23 +104,25 @@ impl Skew {
 mod tests {
     use super::*;
 
-    fn offset(offset_ms: i64) -> Skew {
-        Skew { offset_ms, ..Skew::default() }
+    fn offset(offset_ms: i64) -> ClockSkew {
+        ClockSkew { offset_ms, ..ClockSkew::default() }
     }
 
     #[test]
     fn two_faults_add_up_and_a_frozen_clock_stays_frozen() {
         let mut sum = offset(300);
-        sum.and(&Skew { offset_ms: -100, drift_ppm: 50, strobe: None, frozen: true });
+        sum.and(&ClockSkew { offset_ms: -100, drift_ppm: 50, strobe: None, frozen: true });
         let strobe = Strobe { offset_ms: 9, period_ms: 4 };
-        sum.and(&Skew { drift_ppm: -70, strobe: Some(strobe), ..Skew::default() });
-        let expected = Skew { offset_ms: 200, drift_ppm: -20, strobe: Some(strobe), frozen: true };
+        sum.and(&ClockSkew { drift_ppm: -70, strobe: Some(strobe), ..ClockSkew::default() });
+        let expected =
+            ClockSkew { offset_ms: 200, drift_ppm: -20, strobe: Some(strobe), frozen: true };
         assert_eq!(sum, expected);
     }
 
     #[test]
     fn sums_stay_within_what_a_page_can_hold() {
-        let mut sum = Skew { offset_ms: OFFSET_MS_MAX, drift_ppm: -900_000, ..Skew::default() };
+        let mut sum =
+            ClockSkew { offset_ms: OFFSET_MS_MAX, drift_ppm: -900_000, ..ClockSkew::default() };
         sum.and(&sum.clone());
         assert_eq!((sum.offset_ms, sum.drift_ppm), (OFFSET_MS_MAX, -999_999));
         sum.validate().unwrap();
@@ -129,22 +131,22 @@ mod tests {
     #[test]
     fn names_the_value_that_is_wrong() {
         let check = |skew: &str, expected: &str| {
-            let skew: Skew = serde_json::from_str(skew).unwrap();
-            let said = skew.validate().unwrap_err();
-            assert!(said.contains(expected), "{said}");
+            let skew: ClockSkew = serde_json::from_str(skew).unwrap();
+            let error = skew.validate().unwrap_err();
+            assert!(error.contains(expected), "{error}");
         };
         check(r#"{"offset_ms":-900000000000}"#, "`offset_ms` is -900000000000");
         check(r#"{"drift_ppm":-1000000}"#, "`drift_ppm` is -1000000");
         check(r#"{"strobe":{"offset_ms":5,"period_ms":0}}"#, "`period_ms` is 0");
         check(r#"{"strobe":{"offset_ms":0,"period_ms":5}}"#, "has no effect");
         check("{}", "clock settings have no effect");
-        assert!(serde_json::from_str::<Skew>(r#"{"offset":5}"#).is_err());
+        assert!(serde_json::from_str::<ClockSkew>(r#"{"offset":5}"#).is_err());
         assert_eq!(offset(-5).validate(), Ok(()));
     }
 
     #[test]
-    fn is_stored_without_what_is_right() {
+    fn default_fields_are_not_serialised() {
         assert_eq!(serde_json::to_string(&offset(-5)).unwrap(), r#"{"offset_ms":-5}"#);
-        assert_eq!(serde_json::to_string(&Skew::default()).unwrap(), "{}");
+        assert_eq!(serde_json::to_string(&ClockSkew::default()).unwrap(), "{}");
     }
 }

@@ -3,8 +3,8 @@
 //! `redirect/routine.s` implements [`ClockParams::skewed_time_ns`] in machine code; a test checks
 //! that they agree.
 
-use super::seen::{Look, Reading};
-use super::skew::Skew;
+use super::evidence::{ClockReading, ReadingVerdict};
+use super::skew::ClockSkew;
 
 /// Size of one parameter slot in the clock page.
 pub(super) const SLOT_BYTES: usize = 64;
@@ -12,7 +12,7 @@ pub(super) const SLOT_BYTES: usize = 64;
 /// The parameters of a skewed clock, which shows `true + offset + drift since base`, with a second
 /// offset in the odd phases of a strobe. The default is a correct clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Slot {
+pub struct ClockParams {
     /// The true time at which drift and strobe began, in ns since the Unix epoch.
     pub(super) base_ns: i64,
     /// Offset during even strobe phases, or always if there is no strobe.
@@ -25,15 +25,15 @@ pub struct Slot {
     pub(super) phases_q64: u64,
 }
 
-impl Slot {
+impl ClockParams {
     /// Computes the parameters for `skew`, with drift, strobe and freeze starting at true time
     /// `base_ns`.
     #[must_use]
-    pub fn new(skew: &Skew, base_ns: i64) -> Slot {
+    pub fn new(skew: &ClockSkew, base_ns: i64) -> ClockParams {
         let offset_ns = skew.offset_ms.saturating_mul(1_000_000);
         let strobe_ns = skew.strobe.map_or(0, |strobe| strobe.offset_ms.saturating_mul(1_000_000));
         let drift_q32 = (i128::from(skew.drift_ppm) << 32) / 1_000_000;
-        Slot {
+        ClockParams {
             base_ns,
             offset_ns,
             offset_odd_ns: offset_ns.saturating_add(strobe_ns),
@@ -53,15 +53,15 @@ impl Slot {
     /// Returns the skewed time at `true_ns`, in ns since the Unix epoch, exactly as the injected
     /// routine does.
     #[must_use]
-    pub fn shows(&self, true_ns: i64) -> i64 {
+    pub fn skewed_time_ns(&self, true_ns: i64) -> i64 {
         let since = true_ns.wrapping_sub(self.base_ns).cast_unsigned();
         let phase = (u128::from(since) * u128::from(self.phases_q64)) >> 64;
         let offset_ns = if phase % 2 == 1 { self.offset_odd_ns } else { self.offset_ns };
-        self.shows_with(offset_ns, true_ns)
+        self.time_with_offset(offset_ns, true_ns)
     }
 
     /// Returns the skewed time in a phase with this offset. It never decreases as `true_ns` grows.
-    fn shows_with(&self, offset_ns: i64, true_ns: i64) -> i64 {
+    fn time_with_offset(&self, offset_ns: i64, true_ns: i64) -> i64 {
         let since = true_ns.wrapping_sub(self.base_ns);
         let drifted = (i128::from(since) * i128::from(self.drift_q32)) >> 32;
         let drifted = i64::try_from(drifted).unwrap_or(0);
@@ -75,31 +75,31 @@ impl Slot {
     }
 
     /// Returns whether the clock shows the true time.
-    pub(crate) fn is_right(&self) -> bool {
+    pub(crate) fn is_unskewed(&self) -> bool {
         self.is_steady() && self.offset_ns == 0
     }
 
     /// Compares a reading with these parameters and with the true time.
     #[must_use]
-    pub fn look(&self, reading: &Reading) -> Look {
+    pub fn classify_reading(&self, reading: &ClockReading) -> ReadingVerdict {
         let (first, last) = (reading.not_before_ns, reading.not_after_ns);
         let may_show = |offset_ns: &i64| {
-            let least = self.shows_with(*offset_ns, first) - reading.grain_ns;
-            (least..=self.shows_with(*offset_ns, last)).contains(&reading.shown_ns)
+            let least = self.time_with_offset(*offset_ns, first) - reading.grain_ns;
+            (least..=self.time_with_offset(*offset_ns, last)).contains(&reading.shown_ns)
         };
         let offsets = [self.offset_ns, self.offset_odd_ns];
         let n_offsets = if self.phases_q64 == 0 { 1 } else { 2 };
         if !offsets.iter().take(n_offsets).any(may_show) {
-            Look::Unlike
+            ReadingVerdict::Unlike
         } else if (first - reading.grain_ns..=last).contains(&reading.shown_ns) {
-            Look::PerhapsRight
+            ReadingVerdict::PerhapsRight
         } else {
-            Look::Wrong
+            ReadingVerdict::Wrong
         }
     }
 
     /// Serialises the parameters in the clock page's layout.
-    pub(super) fn bytes(&self) -> [u8; SLOT_BYTES] {
+    pub(super) fn to_bytes(&self) -> [u8; SLOT_BYTES] {
         let mut bytes = [0; SLOT_BYTES];
         let fields = [
             self.base_ns.cast_unsigned(),
@@ -108,20 +108,20 @@ impl Slot {
             self.drift_q32.cast_unsigned(),
             self.phases_q64,
         ];
-        for (place, field) in bytes.chunks_exact_mut(8).zip(fields) {
-            place.copy_from_slice(&field.to_le_bytes());
+        for (chunk, field) in bytes.chunks_exact_mut(8).zip(fields) {
+            chunk.copy_from_slice(&field.to_le_bytes());
         }
         bytes
     }
 
     /// Deserialises the parameters from a slot of the clock page.
-    pub(super) fn parse(bytes: &[u8; SLOT_BYTES]) -> Slot {
-        let field = |place: usize| {
+    pub(super) fn from_bytes(bytes: &[u8; SLOT_BYTES]) -> ClockParams {
+        let field = |index: usize| {
             let mut field = [0; 8];
-            field.copy_from_slice(&bytes[place * 8..place * 8 + 8]);
+            field.copy_from_slice(&bytes[index * 8..index * 8 + 8]);
             u64::from_le_bytes(field)
         };
-        Slot {
+        ClockParams {
             base_ns: field(0).cast_signed(),
             offset_ns: field(1).cast_signed(),
             offset_odd_ns: field(2).cast_signed(),
@@ -139,36 +139,42 @@ mod tests {
     const SECOND: i64 = 1_000_000_000;
     const BASE: i64 = 1_700_000_000 * SECOND;
 
-    fn shows(skew: &Skew, after_ns: i64) -> i64 {
-        Slot::new(skew, BASE).shows(BASE + after_ns) - BASE
+    fn skewed_elapsed_ns(skew: &ClockSkew, after_ns: i64) -> i64 {
+        ClockParams::new(skew, BASE).skewed_time_ns(BASE + after_ns) - BASE
     }
 
     #[test]
     fn a_healthy_clock_shows_the_truth() {
         for true_ns in [0, 1, BASE, BASE + 1, i64::MAX / 2] {
-            assert_eq!(Slot::default().shows(true_ns), true_ns);
-            assert_eq!(Slot::new(&Skew::default(), BASE).shows(true_ns), true_ns);
+            assert_eq!(ClockParams::default().skewed_time_ns(true_ns), true_ns);
+            assert_eq!(
+                ClockParams::new(&ClockSkew::default(), BASE).skewed_time_ns(true_ns),
+                true_ns
+            );
         }
     }
 
     #[test]
-    fn a_clock_jumps_drifts_and_stands() {
-        let jump = Skew { offset_ms: -2500, ..Skew::default() };
-        assert_eq!(shows(&jump, SECOND), SECOND - 2_500_000_000);
-        let drift = |drift_ppm| Skew { drift_ppm, ..Skew::default() };
-        assert_eq!((shows(&drift(50_000), 2 * SECOND) - 2_100_000_000).abs() / 10, 0);
-        assert_eq!((shows(&drift(-50_000), 2 * SECOND) - 1_900_000_000).abs() / 10, 0);
-        let frozen = Skew { frozen: true, offset_ms: 7, drift_ppm: 99, ..Skew::default() };
+    fn a_clock_jumps_drifts_and_freezes() {
+        let jump = ClockSkew { offset_ms: -2500, ..ClockSkew::default() };
+        assert_eq!(skewed_elapsed_ns(&jump, SECOND), SECOND - 2_500_000_000);
+        let drift = |drift_ppm| ClockSkew { drift_ppm, ..ClockSkew::default() };
+        assert_eq!((skewed_elapsed_ns(&drift(50_000), 2 * SECOND) - 2_100_000_000).abs() / 10, 0);
+        assert_eq!((skewed_elapsed_ns(&drift(-50_000), 2 * SECOND) - 1_900_000_000).abs() / 10, 0);
+        let frozen =
+            ClockSkew { frozen: true, offset_ms: 7, drift_ppm: 99, ..ClockSkew::default() };
         for after in [-4_000_000, 0, 1, SECOND, 3_600 * SECOND] {
-            assert_eq!(shows(&frozen, after), 7_000_000, "after {after} ns");
+            assert_eq!(skewed_elapsed_ns(&frozen, after), 7_000_000, "after {after} ns");
         }
     }
 
     #[test]
     fn a_strobe_is_right_and_wrong_by_turns() {
         for period_ms in [1, 3, 20, 1000, 3_600_000] {
-            let strobe =
-                Skew { strobe: Some(Strobe { offset_ms: 200, period_ms }), ..Skew::default() };
+            let strobe = ClockSkew {
+                strobe: Some(Strobe { offset_ms: 200, period_ms }),
+                ..ClockSkew::default()
+            };
             let period = i64::from(period_ms) * 1_000_000;
             for phase in [0, 1, 2, 3, 998, 999] {
                 // After a thousand phases, rounding may shift the edges by a thousandth of a
@@ -177,74 +183,86 @@ mod tests {
                     let after = phase * period + part;
                     let off = if phase % 2 == 1 { 200_000_000 } else { 0 };
                     assert_eq!(
-                        shows(&strobe, after),
+                        skewed_elapsed_ns(&strobe, after),
                         after + off,
                         "period {period_ms} ms, after {after} ns"
                     );
                 }
             }
-            assert_eq!(shows(&strobe, -1), -1, "before the first phase the clock is right");
+            assert_eq!(
+                skewed_elapsed_ns(&strobe, -1),
+                -1,
+                "before the first phase the clock is right"
+            );
         }
     }
 
     #[test]
     fn a_clock_set_to_before_1970_shows_1970() {
-        let skew = Skew { offset_ms: -1000, ..Skew::default() };
-        assert_eq!(Slot::new(&skew, 0).shows(5), 0);
+        let skew = ClockSkew { offset_ms: -1000, ..ClockSkew::default() };
+        assert_eq!(ClockParams::new(&skew, 0).skewed_time_ns(5), 0);
     }
 
     #[test]
     fn a_reading_proves_as_much_as_its_width_allows() {
-        let look = |skew: &Skew, since_ms: i64, off_ms: i64, grain_ms: i64| {
+        let classify = |skew: &ClockSkew, since_ms: i64, off_ms: i64, grain_ms: i64| {
             let true_ns = BASE + since_ms * 1_000_000;
-            Slot::new(skew, BASE).look(&Reading {
+            ClockParams::new(skew, BASE).classify_reading(&ClockReading {
                 shown_ns: true_ns + off_ms * 1_000_000,
                 not_before_ns: true_ns - 2_000_000,
                 not_after_ns: true_ns + 2_000_000,
                 grain_ns: grain_ms * 1_000_000,
             })
         };
-        let jump = |offset_ms| Skew { offset_ms, ..Skew::default() };
-        assert_eq!(look(&jump(500), 9, 500, 0), Look::Wrong);
-        assert_eq!(look(&jump(500), 9, 0, 0), Look::Unlike, "a clock that stayed right");
-        assert_eq!(look(&jump(0), 9, 500, 0), Look::Unlike, "a clock that was not healed");
-        assert_eq!(look(&jump(0), 9, 1, 0), Look::PerhapsRight);
+        let jump = |offset_ms| ClockSkew { offset_ms, ..ClockSkew::default() };
+        assert_eq!(classify(&jump(500), 9, 500, 0), ReadingVerdict::Wrong);
         assert_eq!(
-            look(&jump(-500), 9, -900, 1_000),
-            Look::PerhapsRight,
+            classify(&jump(500), 9, 0, 0),
+            ReadingVerdict::Unlike,
+            "a clock that stayed right"
+        );
+        assert_eq!(
+            classify(&jump(0), 9, 500, 0),
+            ReadingVerdict::Unlike,
+            "a clock that was not healed"
+        );
+        assert_eq!(classify(&jump(0), 9, 1, 0), ReadingVerdict::PerhapsRight);
+        assert_eq!(
+            classify(&jump(-500), 9, -900, 1_000),
+            ReadingVerdict::PerhapsRight,
             "whole seconds tell nothing of half a one"
         );
-        assert_eq!(look(&jump(-2_500), 9, -3_400, 1_000), Look::Wrong);
-        let drift = Skew { drift_ppm: 10_000, ..Skew::default() };
-        assert_eq!(look(&drift, 100, 1, 0), Look::PerhapsRight, "too early");
-        assert_eq!(look(&drift, 1_000, 10, 0), Look::Wrong);
-        let frozen = Skew { frozen: true, ..Skew::default() };
+        assert_eq!(classify(&jump(-2_500), 9, -3_400, 1_000), ReadingVerdict::Wrong);
+        let drift = ClockSkew { drift_ppm: 10_000, ..ClockSkew::default() };
+        assert_eq!(classify(&drift, 100, 1, 0), ReadingVerdict::PerhapsRight, "too early");
+        assert_eq!(classify(&drift, 1_000, 10, 0), ReadingVerdict::Wrong);
+        let frozen = ClockSkew { frozen: true, ..ClockSkew::default() };
         assert_eq!(
-            (look(&frozen, 50, -50, 0), look(&frozen, 50, 0, 0)),
-            (Look::Wrong, Look::Unlike)
+            (classify(&frozen, 50, -50, 0), classify(&frozen, 50, 0, 0)),
+            (ReadingVerdict::Wrong, ReadingVerdict::Unlike)
         );
         let strobe = Strobe { offset_ms: 200, period_ms: 5 };
-        let strobe = Skew { strobe: Some(strobe), ..Skew::default() };
+        let strobe = ClockSkew { strobe: Some(strobe), ..ClockSkew::default() };
         assert_eq!(
-            (look(&strobe, 50, 0, 0), look(&strobe, 50, 200, 0)),
-            (Look::PerhapsRight, Look::Wrong)
+            (classify(&strobe, 50, 0, 0), classify(&strobe, 50, 200, 0)),
+            (ReadingVerdict::PerhapsRight, ReadingVerdict::Wrong)
         );
-        assert_eq!(look(&strobe, 50, 100, 0), Look::Unlike);
+        assert_eq!(classify(&strobe, 50, 100, 0), ReadingVerdict::Unlike);
     }
 
     #[test]
-    fn lies_in_the_page_as_the_routine_reads_it() {
-        let skew = Skew {
+    fn the_byte_layout_matches_the_routine() {
+        let skew = ClockSkew {
             offset_ms: 1,
             drift_ppm: 500_000,
             strobe: Some(Strobe { offset_ms: 2, period_ms: 1 }),
             frozen: false,
         };
-        let slot = Slot::new(&skew, 0x0102);
-        let bytes = slot.bytes();
+        let slot = ClockParams::new(&skew, 0x0102);
+        let bytes = slot.to_bytes();
         assert_eq!(bytes[..10], [2, 1, 0, 0, 0, 0, 0, 0, 0x40, 0x42]);
         assert_eq!(bytes[16..24], 3_000_000u64.to_le_bytes());
         assert_eq!(bytes[24..32], (1u64 << 31).to_le_bytes());
-        assert_eq!(Slot::parse(&bytes), slot);
+        assert_eq!(ClockParams::from_bytes(&bytes), slot);
     }
 }

@@ -3,16 +3,16 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use super::answers::BELIEVED;
 use super::probe::FILE;
+use super::replies::CACHE_TTL;
 
 /// Returns whether `name` is the probe file or one of its temporary names.
-pub(super) fn is_probe(name: &OsStr) -> bool {
+pub(super) fn is_probe_file(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(FILE.as_bytes())
 }
 
 /// Returns how long the kernel may cache a lookup. Hidden names are never cached, because the
 /// result depends on the caller.
-pub(super) fn cache_time(name: &OsStr) -> Duration {
-    if is_probe(name) { Duration::ZERO } else { BELIEVED }
+pub(super) fn entry_ttl(name: &OsStr) -> Duration {
+    if is_probe_file(name) { Duration::ZERO } else { CACHE_TTL }
 }

@@ -8,30 +8,33 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::unsynced::Unsynced;
+use super::unsynced::FileUndoLog;
 
 /// The file type of an inode.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum InodeKind {
     File,
     Directory,
-    Link(OsString),
+    Symlink(OsString),
     /// A FIFO or socket, identified by the `S_IFMT` bits of its mode. It has no contents.
     Special(u32),
 }
 
 /// A user and group ID in the mount's user namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Owner {
+pub(super) struct InodeOwner {
     pub(super) uid: u32,
     pub(super) gid: u32,
 }
 
-impl Owner {
+impl InodeOwner {
     /// Returns the IDs of the serving process. With an ID that is unmapped in the mount's
     /// namespace, the kernel would refuse to create files in the directory.
-    pub(super) fn ours() -> Owner {
-        Owner { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
+    pub(super) fn current() -> InodeOwner {
+        InodeOwner {
+            uid: rustix::process::geteuid().as_raw(),
+            gid: rustix::process::getegid().as_raw(),
+        }
     }
 }
 
@@ -41,28 +44,28 @@ pub(super) type Xattrs = BTreeMap<OsString, Vec<u8>>;
 /// A file, directory, symlink or special file on the simulated disk.
 #[derive(Debug)]
 pub(super) struct Inode {
-    pub(super) kind: Kind,
+    pub(super) kind: InodeKind,
     /// Permission bits.
     pub(super) mode: u16,
-    pub(super) owner: Owner,
+    pub(super) owner: InodeOwner,
     pub(super) xattrs: Xattrs,
     /// The durable mode and extended attributes, and the sequence number of the first change to
     /// them; `None` if they are unchanged.
     pub(super) durable_metadata: Option<(u16, Xattrs, u64)>,
     /// Time of the inode's most recent creation, link or rename.
-    pub(super) named: Instant,
+    pub(super) linked_at: Instant,
     /// File size in bytes.
     pub(super) length: u64,
     /// Number of hard links.
     pub(super) links: u32,
     /// Number of open handles.
-    pub(super) open: u32,
+    pub(super) n_handles: u32,
     /// The backing file, cached while the inode is open.
     pub(super) file: Option<Arc<File>>,
     /// Undo data for the unsynced changes to the contents.
-    pub(super) unsynced: Option<Unsynced>,
+    pub(super) unsynced: Option<FileUndoLog>,
     /// Sequence number of the last change to the contents, size, mode or timestamps.
-    pub(super) touched: u64,
+    pub(super) last_change: u64,
     /// Whether the file was truncated to zero since it was last closed.
     pub(super) truncated: bool,
     pub(super) accessed: SystemTime,
@@ -71,21 +74,21 @@ pub(super) struct Inode {
 }
 
 impl Inode {
-    pub(super) fn new(kind: Kind, mode: u16) -> Inode {
+    pub(super) fn new(kind: InodeKind, mode: u16) -> Inode {
         let now = now();
         Inode {
             kind,
             mode,
-            owner: Owner::ours(),
+            owner: InodeOwner::current(),
             xattrs: Xattrs::new(),
             durable_metadata: None,
-            named: Instant::now(),
+            linked_at: Instant::now(),
             length: 0,
             links: 1,
-            open: 0,
+            n_handles: 0,
             file: None,
             unsynced: None,
-            touched: 0,
+            last_change: 0,
             truncated: false,
             accessed: now,
             modified: now,
@@ -95,13 +98,13 @@ impl Inode {
 
     /// Saves the durable metadata. Call this before changing the mode or an extended attribute.
     pub(super) fn before_metadata_change(&mut self, sequence: u64) {
-        self.touched = sequence;
+        self.last_change = sequence;
         self.changed = now();
         self.durable_metadata.get_or_insert_with(|| (self.mode, self.xattrs.clone(), sequence));
     }
 
     pub(super) fn is_directory(&self) -> bool {
-        self.kind == Kind::Directory
+        self.kind == InodeKind::Directory
     }
 }
 

@@ -18,34 +18,44 @@
 //! The disk knows nothing about the programs that use it, and never syncs the backing file system,
 //! because the host does not lose power. Timestamps and owners are not part of the crash state.
 
-mod answers;
-mod asked;
 mod core;
-mod dice;
-mod forget;
+mod dispatch;
+mod fault_state;
 mod gate;
 mod hidden;
 mod inode;
+mod invalidate;
 mod mount;
 mod names;
 pub mod probe;
+mod replies;
 mod requests;
 mod rules;
 mod serve;
 mod store;
-mod trouble;
+mod survival;
+pub mod syncfs;
 mod unsynced;
-pub mod whole;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
-pub use self::core::Flip;
-pub use self::core::Lost;
+pub use self::core::BitFlip;
 pub use self::core::LostFile;
-pub use gate::Act;
-pub use mount::{mount, open_device, share, unmount};
-pub use rules::{Cut, Rules};
-pub use serve::{Caching, Disk, Served};
-pub use trouble::{Misdirects, Operation, Rot, SyncTrouble, Trouble};
+pub use self::core::PowerCutLoss;
+pub use fault_state::{BitRot, DiskFaultState, DiskOperation, SyncFault, WriteMisdirection};
+pub use gate::FileAction;
+pub use mount::{duplicate_device, mount, open_device, unmount};
+pub use rules::{DurabilityRules, PowerCut};
+pub use serve::{ServedMount, SimulatedDisk, WriteCaching};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    BitFlip as Flip, BitRot as Rot, DiskFaultState as Trouble, DiskOperation as Operation,
+    DurabilityRules as Rules, FileAction as Act, PowerCut as Cut, PowerCutLoss as Lost,
+    ServedMount as Served, SimulatedDisk as Disk, SyncFault as SyncTrouble,
+    WriteCaching as Caching, WriteMisdirection as Misdirects, duplicate_device as share,
+    syncfs as whole,
+};

@@ -13,18 +13,18 @@ use rustix::mount::MountFlags;
 
 use crate::error::{Error, Result};
 
-const DEVICE: &str = "/dev/fuse";
+const FUSE_DEVICE: &str = "/dev/fuse";
 
 /// The file system type of a simulated disk in `/proc/PID/mountinfo`.
-pub(super) const KIND: &str = "fuse.squall";
+pub(super) const FS_TYPE: &str = "fuse.squall";
 
 /// Opens `/dev/fuse`. Call this before `/dev` is replaced.
 ///
 /// # Errors
 /// If the device is missing or this user may not open it.
 pub fn open_device() -> Result<OwnedFd> {
-    let device = OpenOptions::new().read(true).write(true).open(DEVICE);
-    device.map(OwnedFd::from).map_err(Error::system(format!("open {DEVICE}")))
+    let device = OpenOptions::new().read(true).write(true).open(FUSE_DEVICE);
+    device.map(OwnedFd::from).map_err(Error::system(format!("open {FUSE_DEVICE}")))
 }
 
 /// Mounts a FUSE device on a directory. Access to it blocks until [`super::SimulatedDisk::serve`]
@@ -32,7 +32,7 @@ pub fn open_device() -> Result<OwnedFd> {
 ///
 /// # Errors
 /// If mount(2) fails.
-pub fn mount(device: &OwnedFd, on: &Path) -> Result<()> {
+pub fn mount(device: &OwnedFd, mount_point: &Path) -> Result<()> {
     // The kernel checks permissions against the reported modes. `allow_other` is needed because a
     // node may run under several user IDs.
     let options = format!(
@@ -44,28 +44,28 @@ pub fn mount(device: &OwnedFd, on: &Path) -> Result<()> {
     let options = CString::new(options).expect("numbers and words hold no zero byte");
     rustix::mount::mount(
         "squall",
-        on,
-        KIND,
+        mount_point,
+        FS_TYPE,
         MountFlags::NOSUID | MountFlags::NODEV,
         Some(options.as_c_str()),
     )
-    .map_err(Error::system(format!("mount a FUSE disk on {}", on.display())))
+    .map_err(Error::system(format!("mount a FUSE disk on {}", mount_point.display())))
 }
 
 /// Detaches a mount immediately, even if it is still in use.
 ///
 /// # Errors
 /// If umount2(2) fails.
-pub fn unmount(on: &Path) -> Result<()> {
-    rustix::mount::unmount(on, rustix::mount::UnmountFlags::DETACH)
-        .map_err(Error::system(format!("unmount {}", on.display())))
+pub fn unmount(mount_point: &Path) -> Result<()> {
+    rustix::mount::unmount(mount_point, rustix::mount::UnmountFlags::DETACH)
+        .map_err(Error::system(format!("unmount {}", mount_point.display())))
 }
 
 /// Duplicates the device descriptor, so that one copy can be served while the other is mounted.
 ///
 /// # Errors
 /// If the process has run out of file descriptors.
-pub fn share(device: &OwnedFd) -> Result<OwnedFd> {
+pub fn duplicate_device(device: &OwnedFd) -> Result<OwnedFd> {
     let file =
         File::from(device.try_clone().map_err(Error::system("duplicate a file descriptor"))?);
     Ok(OwnedFd::from(file))

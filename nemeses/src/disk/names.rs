@@ -8,8 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
-use super::dice::Dice;
-use super::rules::Rules;
+use super::rules::DurabilityRules;
+use super::survival::SurvivalRng;
 
 /// An inode number.
 pub(super) type Ino = u64;
@@ -19,21 +19,21 @@ pub(super) const ROOT: Ino = 1;
 
 /// The location of a directory entry: a directory and a name in it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Slot {
+pub(super) struct DirSlot {
     pub(super) dir: Ino,
     pub(super) name: OsString,
 }
 
-impl Slot {
-    pub(super) fn new(dir: Ino, name: &OsStr) -> Slot {
-        Slot { dir, name: name.to_owned() }
+impl DirSlot {
+    pub(super) fn new(dir: Ino, name: &OsStr) -> DirSlot {
+        DirSlot { dir, name: name.to_owned() }
     }
 }
 
 /// A change to one directory entry, with the inode that it named before and after.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Edit {
-    pub(super) slot: Slot,
+pub(super) struct DirEdit {
+    pub(super) slot: DirSlot,
     pub(super) before: Option<Ino>,
     pub(super) after: Option<Ino>,
 }
@@ -41,41 +41,44 @@ pub(super) struct Edit {
 /// An atomic change in the journal. An entry without edits stands for a resize or metadata change,
 /// which only an ordered journal records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct FsJournalEntry {
     /// Position in the global order of file system operations.
     pub(super) sequence: u64,
-    pub(super) edits: Vec<Edit>,
+    pub(super) edits: Vec<DirEdit>,
     /// Whether this change moves a directory.
     pub(super) moves_directory: bool,
     /// A file whose data must reach the disk before this entry does.
-    pub(super) bytes_first: Option<Ino>,
+    pub(super) data_dependency: Option<Ino>,
 }
 
-impl Step {
+impl FsJournalEntry {
     /// Creates an entry that moves no directory and depends on no file data.
-    pub(super) fn edits(sequence: u64, edits: Vec<Edit>) -> Step {
-        Step { sequence, edits, moves_directory: false, bytes_first: None }
+    pub(super) fn new(sequence: u64, edits: Vec<DirEdit>) -> FsJournalEntry {
+        FsJournalEntry { sequence, edits, moves_directory: false, data_dependency: None }
     }
 
-    fn touches(&self, dir: Ino) -> bool {
+    fn modifies_directory(&self, dir: Ino) -> bool {
         self.edits.iter().any(|edit| edit.slot.dir == dir)
     }
 
-    fn mentions(&self, ino: Ino) -> bool {
+    fn refers_to(&self, ino: Ino) -> bool {
         self.edits.iter().any(|edit| edit.before == Some(ino) || edit.after == Some(ino))
     }
 }
 
 /// The current directory tree and the journal of its unsynced changes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Names {
+pub(super) struct DirectoryTree {
     directories: BTreeMap<Ino, BTreeMap<OsString, Ino>>,
-    journal: Vec<Step>,
+    journal: Vec<FsJournalEntry>,
 }
 
-impl Names {
-    pub(super) fn new() -> Names {
-        Names { directories: BTreeMap::from([(ROOT, BTreeMap::new())]), journal: Vec::new() }
+impl DirectoryTree {
+    pub(super) fn new() -> DirectoryTree {
+        DirectoryTree {
+            directories: BTreeMap::from([(ROOT, BTreeMap::new())]),
+            journal: Vec::new(),
+        }
     }
 
     pub(super) fn get(&self, dir: Ino, name: &OsStr) -> Option<Ino> {
@@ -87,7 +90,7 @@ impl Names {
         self.directories.get(&dir)
     }
 
-    pub(super) fn journal(&self) -> &[Step] {
+    pub(super) fn journal(&self) -> &[FsJournalEntry] {
         &self.journal
     }
 
@@ -97,87 +100,91 @@ impl Names {
     }
 
     /// Removes a directory that nothing refers to any more.
-    pub(super) fn forget_directory(&mut self, ino: Ino) {
+    pub(super) fn remove_directory(&mut self, ino: Ino) {
         self.directories.remove(&ino);
     }
 
     /// Adds a directory entry that is already durable, without journalling it.
-    pub(super) fn import(&mut self, slot: &Slot, ino: Ino) {
+    pub(super) fn import(&mut self, slot: &DirSlot, ino: Ino) {
         self.set(slot, Some(ino));
     }
 
     /// Applies a change to the tree and appends it to the journal.
-    pub(super) fn apply(&mut self, step: Step) {
-        for edit in &step.edits {
+    pub(super) fn apply(&mut self, entry: FsJournalEntry) {
+        for edit in &entry.edits {
             self.set(&edit.slot, edit.after);
         }
-        self.journal.push(step);
+        self.journal.push(entry);
     }
 
     /// Returns whether an unsynced journal entry links or unlinks this inode.
-    pub(super) fn is_mentioned(&self, ino: Ino) -> bool {
-        self.journal.iter().any(|step| step.mentions(ino))
+    pub(super) fn is_in_journal(&self, ino: Ino) -> bool {
+        self.journal.iter().any(|entry| entry.refers_to(ino))
     }
 
     /// Returns whether an unsynced journal entry changes a link to this inode or an entry inside
     /// it.
-    pub(super) fn concerns(&self, ino: Ino) -> bool {
-        self.journal.iter().any(|step| step.mentions(ino) || step.touches(ino))
+    pub(super) fn has_unsynced_changes(&self, ino: Ino) -> bool {
+        self.journal.iter().any(|entry| entry.refers_to(ino) || entry.modifies_directory(ino))
     }
 
     /// Returns the inode that `slot` would name after a clean power cut.
-    pub(super) fn durable(&self, slot: &Slot) -> Option<Ino> {
+    pub(super) fn durable_target(&self, slot: &DirSlot) -> Option<Ino> {
         let first =
-            self.journal.iter().flat_map(|step| &step.edits).find(|edit| edit.slot == *slot);
+            self.journal.iter().flat_map(|entry| &entry.edits).find(|edit| edit.slot == *slot);
         first.map_or_else(|| self.get(slot.dir, &slot.name), |edit| edit.before)
     }
 
     /// Marks the whole journal as durable and returns its entries.
-    pub(super) fn commit_all(&mut self) -> Vec<Step> {
+    pub(super) fn commit_all(&mut self) -> Vec<FsJournalEntry> {
         std::mem::take(&mut self.journal)
     }
 
     /// Commits and returns the journal entries that modify `dir`, with those that they depend on.
-    pub(super) fn commit_directory(&mut self, dir: Ino) -> Vec<Step> {
-        let mut wanted: BTreeSet<Slot> = BTreeSet::new();
+    pub(super) fn commit_directory(&mut self, dir: Ino) -> Vec<FsJournalEntry> {
+        let mut needed: BTreeSet<DirSlot> = BTreeSet::new();
         let mut moves = false;
         let mut committed = vec![false; self.journal.len()];
-        for (place, step) in self.journal.iter().enumerate().rev() {
-            let shared = step.edits.iter().any(|edit| wanted.contains(&edit.slot));
-            if step.touches(dir) || shared || (moves && step.moves_directory) {
-                committed[place] = true;
-                moves |= step.moves_directory;
-                wanted.extend(step.edits.iter().map(|edit| edit.slot.clone()));
+        for (index, entry) in self.journal.iter().enumerate().rev() {
+            let shared = entry.edits.iter().any(|edit| needed.contains(&edit.slot));
+            if entry.modifies_directory(dir) || shared || (moves && entry.moves_directory) {
+                committed[index] = true;
+                moves |= entry.moves_directory;
+                needed.extend(entry.edits.iter().map(|edit| edit.slot.clone()));
             }
         }
         let (done, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.journal)
             .into_iter()
             .zip(committed)
             .partition(|(_, committed)| *committed);
-        self.journal = left.into_iter().map(|(step, _)| step).collect();
-        done.into_iter().map(|(step, _)| step).collect()
+        self.journal = left.into_iter().map(|(entry, _)| entry).collect();
+        done.into_iter().map(|(entry, _)| entry).collect()
     }
 
     /// Chooses which journal entries survive a power cut, within what `rules` allow.
-    pub(super) fn draw(&self, rules: Rules, dice: &mut Dice) -> Vec<bool> {
-        if rules == Rules::Ext4Ordered {
-            let n_kept = dice.prefix(self.journal.len());
-            return (0..self.journal.len()).map(|place| place < n_kept).collect();
+    pub(super) fn sample_survivors(
+        &self,
+        rules: DurabilityRules,
+        rng: &mut SurvivalRng,
+    ) -> Vec<bool> {
+        if rules == DurabilityRules::Ext4Ordered {
+            let n_kept = rng.surviving_prefix_len(self.journal.len());
+            return (0..self.journal.len()).map(|index| index < n_kept).collect();
         }
-        let mut lost: BTreeSet<&Slot> = BTreeSet::new();
+        let mut lost: BTreeSet<&DirSlot> = BTreeSet::new();
         let mut lost_a_move = false;
-        let keep = |step: &Step, lost: &BTreeSet<&Slot>, lost_a_move: bool| {
-            let depends = step.edits.iter().any(|edit| lost.contains(&edit.slot))
-                || (lost_a_move && step.moves_directory);
+        let keep = |entry: &FsJournalEntry, lost: &BTreeSet<&DirSlot>, lost_a_move: bool| {
+            let depends = entry.edits.iter().any(|edit| lost.contains(&edit.slot))
+                || (lost_a_move && entry.moves_directory);
             !depends
         };
         self.journal
             .iter()
-            .map(|step| {
-                let kept = keep(step, &lost, lost_a_move) && dice.keeps();
+            .map(|entry| {
+                let kept = keep(entry, &lost, lost_a_move) && rng.survives();
                 if !kept {
-                    lost_a_move |= step.moves_directory;
-                    lost.extend(step.edits.iter().map(|edit| &edit.slot));
+                    lost_a_move |= entry.moves_directory;
+                    lost.extend(entry.edits.iter().map(|edit| &edit.slot));
                 }
                 kept
             })
@@ -186,10 +193,10 @@ impl Names {
 
     /// Undoes the journal entries that are not `kept` and clears the journal. Returns the link
     /// count of each inode that is still reachable.
-    pub(super) fn lose(&mut self, kept: &[bool]) -> BTreeMap<Ino, u32> {
+    pub(super) fn roll_back(&mut self, kept: &[bool]) -> BTreeMap<Ino, u32> {
         let journal = std::mem::take(&mut self.journal);
-        for (step, _) in journal.iter().zip(kept).rev().filter(|(_, kept)| !**kept) {
-            for edit in &step.edits {
+        for (entry, _) in journal.iter().zip(kept).rev().filter(|(_, kept)| !**kept) {
+            for edit in &entry.edits {
                 self.set(&edit.slot, edit.before);
             }
         }
@@ -207,7 +214,7 @@ impl Names {
         reached
     }
 
-    fn set(&mut self, slot: &Slot, ino: Option<Ino>) {
+    fn set(&mut self, slot: &DirSlot, ino: Option<Ino>) {
         let entries = self.directories.entry(slot.dir).or_default();
         match ino {
             Some(ino) => entries.insert(slot.name.clone(), ino),

@@ -15,25 +15,27 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use self::checks::{Tried, checks, number, outcome, syncs_can_be_judged};
-use super::{Disk, Flip, Lost, Rot, Trouble};
+use self::checks::{
+    DiskProbeOp, can_test_sync_durability, describe_errno, expected_results, to_errno,
+};
+use super::{BitFlip, BitRot, DiskFaultState, PowerCutLoss, SimulatedDisk};
 use crate::error::{Error, Result};
 
 /// Name of the probe file in the root of a node's data directory.
 pub const FILE: &str = ".squall-probe";
 /// Size of a probe record: one sector, so that it is never torn.
-const RECORD: usize = 512;
+const RECORD_BYTES: usize = 512;
 /// Offset of the record that is never synced, in a different block from the synced one.
-const VOLATILE_AT: u64 = 4_096;
+const UNSYNCED_OFFSET: u64 = 4_096;
 /// Offset of the record that tests whether fsync really makes data durable.
-const SYNCED_AT: u64 = 512;
+const SYNCED_OFFSET: u64 = 512;
 /// Maximum number of bytes read from the probe file, which grows by a record with each probe.
 const PROBE_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a timed read or write. It fits in one FUSE request of at most 128 KiB (fuse(4)),
 /// so that the delay applies only once.
 const TIMED_BYTES_MAX: u64 = 64 << 10;
 /// Attempts to observe that a disk is fast again; other processes can delay any single one.
-const ATTEMPTS: u32 = 20;
+const FAST_ATTEMPTS: u32 = 20;
 /// Attempts to observe that a disk is slow: more than one to rule out chance, but few as each is
 /// slow.
 const SLOW_ATTEMPTS: u32 = 2;
@@ -50,28 +52,28 @@ pub struct DiskReport {
     pub said: String,
     /// The changes that a power cut discarded, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost: Option<Lost>,
+    pub lost: Option<PowerCutLoss>,
     /// The bits that were flipped in the node's data.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub flips: Vec<Flip>,
+    pub flips: Vec<BitFlip>,
     /// Duration of the power cut or of the probe's operations, in microseconds.
     pub took_us: u64,
 }
 
 /// Tests the behaviour of one node's disk through its mount.
-pub struct Probe {
+pub struct DiskProbe {
     node: String,
-    disk: Disk,
+    disk: SimulatedDisk,
     /// The mount's root directory.
-    folder: File,
+    root_dir: File,
     /// Distinguishes this probe's records from those of earlier probes.
     stamp: u64,
 }
 
 /// A probe that has written its synced and unsynced records, ready to verify a power cut.
-pub struct Left {
+pub struct PowerCutProbe {
     node: String,
-    disk: Disk,
+    disk: SimulatedDisk,
     stamp: u64,
 }
 
@@ -79,7 +81,7 @@ impl DiskReport {
     /// Reports whether any of the node's own writes was misdirected. Probe writes always are, so
     /// they show only that the fault is active.
     #[must_use]
-    pub fn of_strays(node: &str, disk: &Disk) -> DiskReport {
+    pub fn from_misdirected_writes(node: &str, disk: &SimulatedDisk) -> DiskReport {
         let n_misplaced = disk.n_misplaced();
         DiskReport {
             ok: n_misplaced > 0,
@@ -96,24 +98,30 @@ impl DiskReport {
     }
 }
 
-impl Probe {
+impl DiskProbe {
     /// Opens the node's data directory as seen by its process `init_pid`.
     ///
     /// # Errors
     /// If the node is no longer running.
-    pub fn open(node: &str, init_pid: u32, data: &Path, disk: &Disk, stamp: u64) -> Result<Probe> {
-        let seen = Path::new("/proc")
+    pub fn open(
+        node: &str,
+        init_pid: u32,
+        data: &Path,
+        disk: &SimulatedDisk,
+        stamp: u64,
+    ) -> Result<DiskProbe> {
+        let mount_path = Path::new("/proc")
             .join(init_pid.to_string())
             .join("root")
             .join(data.strip_prefix("/").unwrap_or(data));
-        let folder = OpenOptions::new()
+        let root_dir = OpenOptions::new()
             .read(true)
             .custom_flags(libc::O_DIRECTORY | libc::O_CLOEXEC)
-            .open(&seen);
-        Ok(Probe {
+            .open(&mount_path);
+        Ok(DiskProbe {
             node: node.to_owned(),
             disk: disk.clone(),
-            folder: folder.map_err(Error::system(format!("open the disk of {node}")))?,
+            root_dir: root_dir.map_err(Error::system(format!("open the disk of {node}")))?,
             stamp,
         })
     }
@@ -123,24 +131,25 @@ impl Probe {
     ///
     /// # Errors
     /// If the probe cannot run at all.
-    pub fn prove(&self, trouble: &Trouble, before: &Trouble) -> Result<DiskReport> {
+    pub fn verify(&self, faults: &DiskFaultState, before: &DiskFaultState) -> Result<DiskReport> {
         let began = Instant::now();
-        let mut said = Vec::new();
+        let mut findings = Vec::new();
         let mut ok = true;
         // If the disk is only slow, just time it: each further operation would delay the next
         // fault.
-        let is_only_slow = trouble.is_only_slow();
-        for check in checks(trouble).into_iter().filter(|_| !is_only_slow) {
-            let seen = number(self.operate(check.operation));
+        let is_only_slow = faults.is_only_slow();
+        for check in expected_results(faults).into_iter().filter(|_| !is_only_slow) {
+            let actual = to_errno(self.perform(check.operation));
             // The node may have freed space on a nearly full disk by deleting files.
-            let has_room = || check.expected == Some(libc::ENOSPC) && self.disk.room() > Some(0);
-            ok &= seen == check.expected || (seen.is_none() && has_room());
-            said.push(format!("{} {}", check.operation.name(), outcome(seen)));
+            let has_room =
+                || check.expected == Some(libc::ENOSPC) && self.disk.free_bytes() > Some(0);
+            ok &= actual == check.expected || (actual.is_none() && has_room());
+            findings.push(format!("{} {}", check.operation.name(), describe_errno(actual)));
         }
-        if !is_only_slow && syncs_can_be_judged(trouble) {
-            let is_durable = self.sync_is_honest()?;
-            ok &= is_durable == trouble.sync.is_none();
-            said.push(
+        if !is_only_slow && can_test_sync_durability(faults) {
+            let is_durable = self.is_sync_durable()?;
+            ok &= is_durable == faults.sync.is_none();
+            findings.push(
                 if is_durable {
                     "synced bytes are durable"
                 } else {
@@ -149,48 +158,53 @@ impl Probe {
                 .into(),
             );
         }
-        ok &= self.prove_speed(trouble, before, &mut said)?;
-        if trouble.misdirects != before.misdirects && trouble.lets_write() {
-            let landed = self.where_a_write_lands()?;
+        ok &= self.verify_speed(faults, before, &mut findings)?;
+        if faults.misdirects != before.misdirects && faults.allows_overwrites() {
+            let landed = self.locate_test_write()?;
             ok &= landed
-                == if trouble.misdirects.is_some() { Landed::Elsewhere } else { Landed::There };
-            said.push(format!("a test write landed {}", landed.name()));
+                == if faults.misdirects.is_some() {
+                    WriteLocation::Misdirected
+                } else {
+                    WriteLocation::Intended
+                };
+            findings.push(format!("a test write landed {}", landed.name()));
         }
-        Ok(self.report(ok, &said.join(", "), began))
+        Ok(self.report(ok, &findings.join(", "), began))
     }
 
     /// Verifies that I/O is as slow as `faults` requires, and faster than `before` if the slowdown
     /// was reduced. If writes may be rejected it times a read, which is delayed even when it fails.
-    fn prove_speed(
+    fn verify_speed(
         &self,
-        trouble: &Trouble,
-        before: &Trouble,
-        said: &mut Vec<String>,
+        faults: &DiskFaultState,
+        before: &DiskFaultState,
+        findings: &mut Vec<String>,
     ) -> Result<bool> {
-        if !trouble.is_slow() && !before.is_slow() {
+        if !faults.is_slow() && !before.is_slow() {
             return Ok(true);
         }
-        let rates = [trouble.bytes_per_s, before.bytes_per_s];
-        let bytes = rates.into_iter().flatten().min().map_or(RECORD, timed_bytes);
-        let (least, was) = (trouble.least_time(bytes as u64), before.least_time(bytes as u64));
-        let is_faster = was > least;
-        let reads = trouble.refuses_writes();
+        let rates = [faults.bytes_per_s, before.bytes_per_s];
+        let bytes = rates.into_iter().flatten().min().map_or(RECORD_BYTES, timed_bytes);
+        let (least, previous) =
+            (faults.min_latency(bytes as u64), before.min_latency(bytes as u64));
+        let is_faster = previous > least;
+        let reads = faults.refuses_writes();
         let mut fastest = Duration::MAX;
-        for _ in 0..if is_faster { ATTEMPTS } else { SLOW_ATTEMPTS } {
-            let took = if reads { self.time_of_a_read(bytes) } else { self.time_of_a_write(bytes) };
+        for _ in 0..if is_faster { FAST_ATTEMPTS } else { SLOW_ATTEMPTS } {
+            let took = if reads { self.time_read(bytes) } else { self.time_write(bytes) };
             fastest = fastest.min(took?);
-            if fastest < if is_faster { was } else { least } {
+            if fastest < if is_faster { previous } else { least } {
                 break;
             }
         }
-        said.push(format!(
+        findings.push(format!(
             "{} {}{} took {} us",
             if is_faster { "the fastest" } else { "a" },
             if reads { "read" } else { "write" },
-            of_bytes(bytes),
+            size_suffix(bytes),
             fastest.as_micros()
         ));
-        Ok(fastest >= least && (!is_faster || fastest < was))
+        Ok(fastest >= least && (!is_faster || fastest < previous))
     }
 
     /// Injects bit rot, and verifies it by also flipping a bit of the probe file and reading that
@@ -198,12 +212,12 @@ impl Probe {
     ///
     /// # Errors
     /// If the probe cannot run at all.
-    pub fn rot(&self, rot: &Rot) -> Result<DiskReport> {
+    pub fn inject_bit_rot(&self, rot: &BitRot) -> Result<DiskReport> {
         let began = Instant::now();
-        let own = Rot { seed: rot.seed, flips: 1, file: Some(FILE.into()) };
+        let own = BitRot { seed: rot.seed, flips: 1, file: Some(FILE.into()) };
         let read = || -> Result<Vec<u8>> {
             // Read through the page cache, as nodes do.
-            let bytes = self.file_to_read().and_then(|mut file| {
+            let bytes = self.open_for_read().and_then(|mut file| {
                 let mut bytes = Vec::new();
                 file.read_to_end(&mut bytes).map(|_| bytes)
             });
@@ -211,44 +225,44 @@ impl Probe {
                 .map_err(Error::system(format!("read the probe file on the disk of {}", self.node)))
         };
         let before = read()?;
-        self.disk.rot(&own)?;
+        self.disk.flip_bits(&own)?;
         let flipped: u32 =
             read()?.iter().zip(&before).map(|(now, before)| (now ^ before).count_ones()).sum();
-        let flips = self.disk.rot(rot)?;
+        let flips = self.disk.flip_bits(rot)?;
         let ok = flipped == 1 && !flips.is_empty();
-        let said = match flips.is_empty() {
+        let summary = match flips.is_empty() {
             true => "the disk has no durable data in which to flip bits".to_owned(),
             false => format!(
                 "flipped bits: {flipped} read back from the probe file, {} in the node's data",
                 flips.len()
             ),
         };
-        Ok(DiskReport { flips, ..self.report(ok, &said, began) })
+        Ok(DiskReport { flips, ..self.report(ok, &summary, began) })
     }
 
     /// Overwrites the probe file's first record and reports where the data ended up.
-    fn where_a_write_lands(&self) -> Result<Landed> {
-        let new = record(!self.stamp);
+    fn locate_test_write(&self) -> Result<WriteLocation> {
+        let new = encode_record(!self.stamp);
         let write = || -> io::Result<(Vec<u8>, Vec<u8>)> {
-            let before = self.records()?;
-            self.file()?.write_all_at(&new, 0)?;
-            Ok((before, self.records()?))
+            let before = self.read_direct()?;
+            self.open_for_write()?.write_all_at(&new, 0)?;
+            Ok((before, self.read_direct()?))
         };
         let written = write()
             .map_err(Error::system(format!("write the probe file on the disk of {}", self.node)));
         let (before, after) = written?;
-        let is_elsewhere = || after.chunks(RECORD).skip(1).any(|record| record == new);
+        let is_elsewhere = || after.chunks(RECORD_BYTES).skip(1).any(|record| record == new);
         Ok(match () {
-            () if stands(&after, 0, &new) => Landed::There,
-            () if before.get(..RECORD) == after.get(..RECORD) && is_elsewhere() => {
-                Landed::Elsewhere
+            () if has_record_at(&after, 0, &new) => WriteLocation::Intended,
+            () if before.get(..RECORD_BYTES) == after.get(..RECORD_BYTES) && is_elsewhere() => {
+                WriteLocation::Misdirected
             }
-            () => Landed::Nowhere,
+            () => WriteLocation::Lost,
         })
     }
 
     /// Reads the probe file with `O_DIRECT`; the page cache may still show the intended write.
-    fn records(&self) -> io::Result<Vec<u8>> {
+    fn read_direct(&self) -> io::Result<Vec<u8>> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE))?;
         let length = usize::try_from(direct.metadata()?.len()).unwrap_or(usize::MAX);
@@ -264,16 +278,16 @@ impl Probe {
     /// If a disk operation fails.
     pub fn prepare(&self) -> Result<()> {
         let make = || -> io::Result<()> {
-            let file = self.file()?;
+            let file = self.open_for_write()?;
             // Write everything that is overwritten later, because a full disk lets no file grow.
             file.write_all_at(&self.record(), 0)?;
-            file.write_all_at(&self.record(), SYNCED_AT)?;
+            file.write_all_at(&self.record(), SYNCED_OFFSET)?;
             // Make the file long enough for timed reads, which are used if the disk rejects writes.
             if file.metadata()?.len() < TIMED_BYTES_MAX {
                 file.set_len(TIMED_BYTES_MAX)?;
             }
             file.sync_all()?;
-            self.folder.sync_all()
+            self.root_dir.sync_all()
         };
         make().map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))
     }
@@ -287,7 +301,7 @@ impl Probe {
         let open_files = shared.core().open_files();
         // Closing a file writes back the node's changes to its memory mappings.
         open_files.iter().for_each(|file| drop(File::open(self.path("").join(file))));
-        let flushed = shared.sync_whole(shared.age());
+        let flushed = shared.sync_filesystem(shared.epoch());
         flushed.map_err(Error::system(format!("flush the disk of {}", self.node)))
     }
 
@@ -296,40 +310,40 @@ impl Probe {
     ///
     /// # Errors
     /// If a disk operation fails.
-    pub fn leave(self) -> Result<Left> {
+    pub fn prepare_power_cut(self) -> Result<PowerCutProbe> {
         self.prepare()?;
-        let write = self.file().and_then(|file| {
-            file.set_len(VOLATILE_AT)?;
+        let write = self.open_for_write().and_then(|file| {
+            file.set_len(UNSYNCED_OFFSET)?;
             file.sync_all()?;
-            file.write_all_at(&record(!self.stamp), VOLATILE_AT)
+            file.write_all_at(&encode_record(!self.stamp), UNSYNCED_OFFSET)
         });
         write
             .map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))?;
-        Ok(Left { stamp: self.stamp, node: self.node, disk: self.disk })
+        Ok(PowerCutProbe { stamp: self.stamp, node: self.node, disk: self.disk })
     }
 
-    fn operate(&self, operation: Tried) -> io::Result<()> {
+    fn perform(&self, operation: DiskProbeOp) -> io::Result<()> {
         match operation {
-            Tried::Read => {
+            DiskProbeOp::Read => {
                 // Bypass the page cache.
                 let direct = OpenOptions::new()
                     .read(true)
                     .custom_flags(libc::O_DIRECT)
                     .open(self.path(FILE))?;
-                direct.read_at(&mut [0; RECORD], 0).map(drop)
+                direct.read_at(&mut [0; RECORD_BYTES], 0).map(drop)
             }
-            Tried::Overwrite => self.file()?.write_all_at(&self.record(), 0),
-            Tried::Grow => {
-                let file = self.file()?;
+            DiskProbeOp::Overwrite => self.open_for_write()?.write_all_at(&self.record(), 0),
+            DiskProbeOp::Append => {
+                let file = self.open_for_write()?;
                 file.write_all_at(&self.record(), file.metadata()?.len())
             }
-            Tried::Sync => self.file_to_read()?.sync_all(),
-            Tried::Create => {
+            DiskProbeOp::Sync => self.open_for_read()?.sync_all(),
+            DiskProbeOp::Create => {
                 let path = self.path(&format!("{FILE}.new"));
                 OpenOptions::new().write(true).create_new(true).open(&path)?;
                 fs::remove_file(path)
             }
-            Tried::Rename => {
+            DiskProbeOp::Rename => {
                 let (from, to) = (self.path(FILE), self.path(&format!("{FILE}.renamed")));
                 fs::rename(&from, &to)?;
                 fs::rename(&to, &from)
@@ -338,77 +352,77 @@ impl Probe {
     }
 
     /// Returns whether data that was just synced would survive a power cut.
-    fn sync_is_honest(&self) -> Result<bool> {
+    fn is_sync_durable(&self) -> Result<bool> {
         // Use a record that differs from the one already there.
-        let bytes = record(!self.stamp);
+        let bytes = encode_record(!self.stamp);
         let sync = || -> io::Result<()> {
-            let file = self.file()?;
-            file.write_all_at(&bytes, SYNCED_AT)?;
+            let file = self.open_for_write()?;
+            file.write_all_at(&bytes, SYNCED_OFFSET)?;
             file.sync_data()?;
             // Sync the directory too: a sync by the node may have committed only one of the probe's
             // renames.
-            self.folder.sync_all()
+            self.root_dir.sync_all()
         };
         sync()
             .map_err(Error::system(format!("sync the probe file on the disk of {}", self.node)))?;
         Ok(self
             .disk
             .durable_bytes(Path::new(FILE))?
-            .is_some_and(|durable| stands(&durable, SYNCED_AT, &bytes)))
+            .is_some_and(|durable| has_record_at(&durable, SYNCED_OFFSET, &bytes)))
     }
 
-    fn time_of_a_write(&self, bytes: usize) -> Result<Duration> {
+    fn time_write(&self, bytes: usize) -> Result<Duration> {
         let file = self
-            .file()
+            .open_for_write()
             .map_err(Error::system(format!("open the probe file on the disk of {}", self.node)))?;
-        let bytes = self.record().repeat(bytes.div_ceil(RECORD));
-        let (took, done) = self.time(|| file.write_all_at(&bytes, 0));
+        let bytes = self.record().repeat(bytes.div_ceil(RECORD_BYTES));
+        let (took, done) = self.time_operation(|| file.write_all_at(&bytes, 0));
         done.map_err(Error::system(format!("write the probe file on the disk of {}", self.node)))?;
         Ok(took)
     }
 
     /// Times an `O_DIRECT` read. Its result is ignored here, because another check covers that.
-    fn time_of_a_read(&self, bytes: usize) -> Result<Duration> {
+    fn time_read(&self, bytes: usize) -> Result<Duration> {
         let direct =
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(self.path(FILE));
         let direct = direct
             .map_err(Error::system(format!("open the probe file on the disk of {}", self.node)))?;
         let mut bytes = vec![0; bytes];
-        Ok(self.time(|| direct.read_at(&mut bytes, 0)).0)
+        Ok(self.time_operation(|| direct.read_at(&mut bytes, 0)).0)
     }
 
     /// Times `operation`, excluding the time that it spends queued behind the node's I/O.
-    fn time<T>(&self, operation: impl FnOnce() -> T) -> (Duration, T) {
-        self.disk.take_queued();
+    fn time_operation<T>(&self, operation: impl FnOnce() -> T) -> (Duration, T) {
+        self.disk.take_queue_time();
         let began = Instant::now();
         let done = operation();
         let took = began.elapsed();
-        (took.saturating_sub(self.disk.take_queued()), done)
+        (took.saturating_sub(self.disk.take_queue_time()), done)
     }
 
-    fn file(&self) -> io::Result<File> {
+    fn open_for_write(&self) -> io::Result<File> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         options.open(self.path(FILE))
     }
 
-    fn file_to_read(&self) -> io::Result<File> {
+    fn open_for_read(&self) -> io::Result<File> {
         File::open(self.path(FILE))
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        Path::new("/proc/self/fd").join(self.folder.as_raw_fd().to_string()).join(name)
+        Path::new("/proc/self/fd").join(self.root_dir.as_raw_fd().to_string()).join(name)
     }
 
-    fn record(&self) -> [u8; RECORD] {
-        record(self.stamp)
+    fn record(&self) -> [u8; RECORD_BYTES] {
+        encode_record(self.stamp)
     }
 
-    fn report(&self, ok: bool, said: &str, began: Instant) -> DiskReport {
+    fn report(&self, ok: bool, summary: &str, began: Instant) -> DiskReport {
         DiskReport {
             ok,
             node: self.node.clone(),
-            said: said.to_owned(),
+            said: summary.to_owned(),
             lost: None,
             flips: Vec::new(),
             took_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
@@ -416,30 +430,32 @@ impl Probe {
     }
 }
 
-impl Left {
+impl PowerCutProbe {
     /// Cuts the power and checks which probe records survived. `syncs_ignored` says whether the
     /// disk was ignoring syncs.
     ///
     /// # Errors
     /// If the backing store fails.
-    pub fn cut_power(self, cut: super::Cut, lies: bool) -> Result<DiskReport> {
+    pub fn cut_power(self, cut: super::PowerCut, syncs_ignored: bool) -> Result<DiskReport> {
         let began = Instant::now();
         let lost = self.disk.cut_power(cut)?;
         let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
         let bytes = self.disk.durable_bytes(Path::new(FILE))?.unwrap_or_default();
-        let kept = stands(&bytes, 0, &record(self.stamp));
-        let survived = stands(&bytes, VOLATILE_AT, &record(!self.stamp));
-        let may_survive = matches!(cut, super::Cut::Torn(_));
-        let said = format!(
+        let kept = has_record_at(&bytes, 0, &encode_record(self.stamp));
+        let survived = has_record_at(&bytes, UNSYNCED_OFFSET, &encode_record(!self.stamp));
+        let may_survive = matches!(cut, super::PowerCut::Torn(_));
+        let summary = format!(
             "synced bytes are {}, unsynced bytes are {}",
             if kept { "intact" } else { "lost" },
             if survived { "intact" } else { "lost" }
         );
         Ok(DiskReport {
             // If syncs were ignored, a torn cut may keep or lose either record.
-            ok: (kept || lies) && (!survived || may_survive) && (!lies || may_survive || !kept),
+            ok: (kept || syncs_ignored)
+                && (!survived || may_survive)
+                && (!syncs_ignored || may_survive || !kept),
             node: self.node,
-            said,
+            said: summary,
             lost: Some(lost),
             flips: Vec::new(),
             took_us,
@@ -448,45 +464,49 @@ impl Left {
 }
 
 /// Returns whether `bytes` contains `record` at `offset`.
-fn stands(bytes: &[u8], at: u64, record: &[u8; RECORD]) -> bool {
-    let at = usize::try_from(at).expect("places are small");
-    bytes.get(at..at + RECORD) == Some(&record[..])
+fn has_record_at(bytes: &[u8], offset: u64, record: &[u8; RECORD_BYTES]) -> bool {
+    let offset = usize::try_from(offset).expect("places are small");
+    bytes.get(offset..offset + RECORD_BYTES) == Some(&record[..])
 }
 
-fn record(stamp: u64) -> [u8; RECORD] {
-    let mut record = [0x5a; RECORD];
+fn encode_record(stamp: u64) -> [u8; RECORD_BYTES] {
+    let mut record = [0x5a; RECORD_BYTES];
     record[..8].copy_from_slice(&stamp.to_be_bytes());
     record
 }
 
 /// The location at which the probe's test write ended up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Landed {
-    There,
-    Elsewhere,
-    Nowhere,
+enum WriteLocation {
+    Intended,
+    Misdirected,
+    Lost,
 }
 
-impl Landed {
+impl WriteLocation {
     fn name(self) -> &'static str {
         match self {
-            Landed::There => "at the correct offset",
-            Landed::Elsewhere => "at a wrong offset",
-            Landed::Nowhere => "nowhere",
+            WriteLocation::Intended => "at the correct offset",
+            WriteLocation::Misdirected => "at a wrong offset",
+            WriteLocation::Lost => "nowhere",
         }
     }
 }
 
 /// Returns an I/O size that takes about 50 ms at `rate`, between one record and 64 KiB.
 fn timed_bytes(rate: NonZeroU64) -> usize {
-    let bytes = (rate.get() / 20).clamp(RECORD as u64, TIMED_BYTES_MAX);
-    usize::try_from(bytes).expect("at most 64 KiB").next_multiple_of(RECORD)
+    let bytes = (rate.get() / 20).clamp(RECORD_BYTES as u64, TIMED_BYTES_MAX);
+    usize::try_from(bytes).expect("at most 64 KiB").next_multiple_of(RECORD_BYTES)
 }
 
 /// Returns the suffix " of N bytes" for a report, or an empty string for a single record.
-fn of_bytes(bytes: usize) -> String {
+fn size_suffix(bytes: usize) -> String {
     match bytes {
-        RECORD => String::new(),
+        RECORD_BYTES => String::new(),
         _ => format!(" of {bytes} bytes"),
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{DiskProbe as Probe, PowerCutProbe as Left};

@@ -13,28 +13,28 @@ use fuser::{
     Request, TimeOrNow, WriteFlags,
 };
 
-use super::answers::{
-    answer_attributes, answer_empty, answer_entry, answer_xattr, attributes, listing,
+use super::core::{BLOCK_BYTES, CrashableFs, errno};
+use super::dispatch::{FuseHandler, OperationProfile, is_from_node};
+use super::fault_state::DiskOperation;
+use super::gate::FileAction;
+use super::hidden::{entry_ttl, is_probe_file};
+use super::inode::{InodeKind, now};
+use super::replies::{
+    file_attr, list_directory, reply_attr, reply_empty, reply_entry, reply_xattr,
 };
-use super::asked::{Asked, Requests, is_of_node};
-use super::core::{BLOCK, Core, errno};
-use super::gate::Act;
-use super::hidden::{cache_time, is_probe};
-use super::inode::{Kind, now};
-use super::serve::Caching;
-use super::trouble::Operation;
-use super::write::Write;
+use super::serve::WriteCaching;
+use super::write::WriteRequest;
 
 /// Maximum size of a FUSE write request.
 const WRITE_BYTES_MAX: u32 = 1 << 20;
 
-impl Filesystem for Requests {
+impl Filesystem for FuseHandler {
     fn init(&mut self, _request: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let _ = config.set_max_write(WRITE_BYTES_MAX);
         // Without this flag, the kernel queries `security.capability` before every write. The mount
         // is `nosuid`, so there are no privileges to drop.
         let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
-        if self.caching == Caching::Back {
+        if self.caching == WriteCaching::Back {
             let refused = config.add_capabilities(InitFlags::FUSE_WRITEBACK_CACHE);
             refused.map_err(|_| {
                 io::Error::new(
@@ -47,11 +47,11 @@ impl Filesystem for Requests {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        if is_probe(name) && self.hides_probe_from(request) {
+        if is_probe_file(name) && self.hides_probe_from(request) {
             return reply.error(Errno::ENOENT);
         }
-        match self.quick(|core| attributes(core, core.lookup(parent.0, name)?)) {
-            Ok(found) => reply.entry(&cache_time(name), &found, Generation(0)),
+        match self.run_without_faults(|core| file_attr(core, core.lookup(parent.0, name)?)) {
+            Ok(found) => reply.entry(&entry_ttl(name), &found, Generation(0)),
             Err(error) => reply.error(error.into()),
         }
     }
@@ -67,14 +67,19 @@ impl Filesystem for Requests {
         reply: ReplyEmpty,
     ) {
         let (name, value) = (name.to_owned(), value.to_vec());
-        let work = move |core: &mut Core| core.set_xattr(ino.0, &name, Some(value), flags);
-        self.on_disk(request, Asked::new_name(), work, |set| answer_empty(reply, set));
+        let work = move |core: &mut CrashableFs| core.set_xattr(ino.0, &name, Some(value), flags);
+        self.dispatch(request, OperationProfile::for_new_entry(), work, |set| {
+            reply_empty(reply, set)
+        });
     }
 
     fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        let work = move |core: &mut Core| core.set_xattr(ino.0, &name, None, libc::XATTR_REPLACE);
-        self.on_disk(request, Asked::of(Operation::Names), work, |set| answer_empty(reply, set));
+        let work =
+            move |core: &mut CrashableFs| core.set_xattr(ino.0, &name, None, libc::XATTR_REPLACE);
+        self.dispatch(request, OperationProfile::new(DiskOperation::Names), work, |set| {
+            reply_empty(reply, set)
+        });
     }
 
     fn getxattr(
@@ -85,11 +90,11 @@ impl Filesystem for Requests {
         size: u32,
         reply: ReplyXattr,
     ) {
-        answer_xattr(reply, size, self.quick(|core| core.xattr(ino.0, name)));
+        reply_xattr(reply, size, self.run_without_faults(|core| core.xattr(ino.0, name)));
     }
 
     fn listxattr(&self, _request: &Request, ino: INodeNo, size: u32, reply: ReplyXattr) {
-        answer_xattr(reply, size, self.quick(|core| core.xattr_names(ino.0)));
+        reply_xattr(reply, size, self.run_without_faults(|core| core.xattr_names(ino.0)));
     }
 
     fn getattr(
@@ -99,7 +104,7 @@ impl Filesystem for Requests {
         _handle: Option<FileHandle>,
         reply: ReplyAttr,
     ) {
-        answer_attributes(reply, self.quick(|core| attributes(core, ino.0)));
+        reply_attr(reply, self.run_without_faults(|core| file_attr(core, ino.0)));
     }
 
     fn setattr(
@@ -126,7 +131,7 @@ impl Filesystem for Requests {
             TimeOrNow::Now => now(),
         };
         let (accessed, modified) = (accessed.map(time), modified.map(time));
-        let work = move |core: &mut Core| {
+        let work = move |core: &mut CrashableFs| {
             if let Some(mode) = mode {
                 core.set_mode(ino.0, mode)?;
             }
@@ -135,15 +140,17 @@ impl Filesystem for Requests {
             }
             core.set_owner(ino.0, uid, gid)?;
             core.set_times(ino.0, accessed, modified)?;
-            attributes(core, ino.0)
+            file_attr(core, ino.0)
         };
-        let operation = if size.is_some() { Operation::Write } else { Operation::Names };
-        self.on_disk(request, Asked::of(operation), work, |set| answer_attributes(reply, set));
+        let operation = if size.is_some() { DiskOperation::Write } else { DiskOperation::Names };
+        self.dispatch(request, OperationProfile::new(operation), work, |set| {
+            reply_attr(reply, set)
+        });
     }
 
     fn readlink(&self, _request: &Request, ino: INodeNo, reply: ReplyData) {
-        let target = self.quick(|core| match &core.inode(ino.0)?.kind {
-            Kind::Link(target) => Ok(target.clone()),
+        let target = self.run_without_faults(|core| match &core.inode(ino.0)?.kind {
+            InodeKind::Symlink(target) => Ok(target.clone()),
             _ => Err(errno(libc::EINVAL)),
         });
         match target {
@@ -164,11 +171,11 @@ impl Filesystem for Requests {
         reply: ReplyEntry,
     ) {
         let kind = match mode & libc::S_IFMT {
-            libc::S_IFREG => Kind::File,
-            kind @ (libc::S_IFIFO | libc::S_IFSOCK) => Kind::Special(kind),
+            libc::S_IFREG => InodeKind::File,
+            kind @ (libc::S_IFIFO | libc::S_IFSOCK) => InodeKind::Special(kind),
             _ => return reply.error(Errno::EPERM),
         };
-        self.make((request, owner), parent, name, kind, mode & !umask, reply);
+        self.create_entry((request, owner), parent, name, kind, mode & !umask, reply);
     }
 
     fn mkdir(
@@ -181,7 +188,14 @@ impl Filesystem for Requests {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        self.make((request, owner), parent, name, Kind::Directory, mode & !umask, reply);
+        self.create_entry(
+            (request, owner),
+            parent,
+            name,
+            InodeKind::Directory,
+            mode & !umask,
+            reply,
+        );
     }
 
     fn symlink(
@@ -193,27 +207,34 @@ impl Filesystem for Requests {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        self.make((request, owner), parent, name, Kind::Link(target.into()), 0o777, reply);
+        self.create_entry(
+            (request, owner),
+            parent,
+            name,
+            InodeKind::Symlink(target.into()),
+            0o777,
+            reply,
+        );
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let act = self.asked_act(request, Act::Remove, (parent, Some(name)));
+        let act = self.gated_action(request, FileAction::Remove, (parent, Some(name)));
         let name = name.to_owned();
-        let work = move |core: &mut Core| core.remove(parent.0, &name, false);
-        self.on_disk_after(
+        let work = move |core: &mut CrashableFs| core.remove(parent.0, &name, false);
+        self.dispatch_gated(
             act,
-            is_of_node(request),
-            Asked::of(Operation::Names),
+            is_from_node(request),
+            OperationProfile::new(DiskOperation::Names),
             work,
-            |removed| answer_empty(reply, removed),
+            |removed| reply_empty(reply, removed),
         );
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        let work = move |core: &mut Core| core.remove(parent.0, &name, true);
-        self.on_disk(request, Asked::of(Operation::Names), work, |removed| {
-            answer_empty(reply, removed)
+        let work = move |core: &mut CrashableFs| core.remove(parent.0, &name, true);
+        self.dispatch(request, OperationProfile::new(DiskOperation::Names), work, |removed| {
+            reply_empty(reply, removed)
         });
     }
 
@@ -228,9 +249,9 @@ impl Filesystem for Requests {
         _owner: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let act = self.asked_act(request, Act::Rename, (to, Some(new_name)));
+        let act = self.gated_action(request, FileAction::Rename, (to, Some(new_name)));
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
-        let work = move |core: &mut Core| {
+        let work = move |core: &mut CrashableFs| {
             let (from, to) = ((from.0, name.as_os_str()), (to.0, new_name.as_os_str()));
             match flags {
                 RenameFlags::RENAME_EXCHANGE => core.exchange(from, to),
@@ -239,12 +260,12 @@ impl Filesystem for Requests {
                 _ => Err(errno(libc::EINVAL)),
             }
         };
-        self.on_disk_after(
+        self.dispatch_gated(
             act,
-            is_of_node(request),
-            Asked::of(Operation::Names),
+            is_from_node(request),
+            OperationProfile::new(DiskOperation::Names),
             work,
-            |renamed| answer_empty(reply, renamed),
+            |renamed| reply_empty(reply, renamed),
         );
     }
 
@@ -257,11 +278,13 @@ impl Filesystem for Requests {
         reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        let work = move |core: &mut Core| {
+        let work = move |core: &mut CrashableFs| {
             core.link(ino.0, parent.0, &name)?;
-            attributes(core, ino.0)
+            file_attr(core, ino.0)
         };
-        self.on_disk(request, Asked::new_name(), work, |linked| answer_entry(reply, linked));
+        self.dispatch(request, OperationProfile::for_new_entry(), work, |linked| {
+            reply_entry(reply, linked)
+        });
     }
 
     fn open(
@@ -273,11 +296,11 @@ impl Filesystem for Requests {
         reply: ReplyOpen,
     ) {
         let is_to_write = flags.0 & libc::O_ACCMODE != libc::O_RDONLY;
-        if is_to_write && self.shared.trouble().is_some_and(|trouble| trouble.read_only) {
-            self.shared.count_failure(is_of_node(request));
+        if is_to_write && self.shared.active_faults().is_some_and(|faults| faults.read_only) {
+            self.shared.count_failure(is_from_node(request));
             return reply.error(Errno::EROFS);
         }
-        match self.quick(|core| core.open_inode(ino.0)) {
+        match self.run_without_faults(|core| core.open_inode(ino.0)) {
             Ok(()) => reply.opened(FileHandle(ino.0), FopenFlags::FOPEN_KEEP_CACHE),
             Err(error) => reply.error(error.into()),
         }
@@ -323,16 +346,21 @@ impl Filesystem for Requests {
         _lock: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let work = move |core: &mut Core| {
+        let work = move |core: &mut CrashableFs| {
             let mut bytes = vec![0; usize::try_from(size).map_err(|_| errno(libc::EINVAL))?];
             let count = core.read(ino.0, offset, &mut bytes)?;
             bytes.truncate(count);
             Ok(bytes)
         };
-        self.on_disk(request, Asked::to_read(u64::from(size)), work, |read| match read {
-            Ok(bytes) => reply.data(&bytes),
-            Err(error) => reply.error(error.into()),
-        });
+        self.dispatch(
+            request,
+            OperationProfile::for_read(u64::from(size)),
+            work,
+            |read| match read {
+                Ok(bytes) => reply.data(&bytes),
+                Err(error) => reply.error(error.into()),
+            },
+        );
     }
 
     fn write(
@@ -348,8 +376,8 @@ impl Filesystem for Requests {
         reply: ReplyWrite,
     ) {
         let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let write = Write { ino, offset, data, open_flags: flags.0, is_write_back };
-        self.write_bytes(request, &write, reply);
+        let write = WriteRequest { ino, offset, data, open_flags: flags.0, is_write_back };
+        self.handle_write(request, &write, reply);
     }
 
     fn fallocate(
@@ -362,10 +390,13 @@ impl Filesystem for Requests {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        let work = move |core: &mut Core| core.allocate(ino.0, offset, length, mode);
+        let work = move |core: &mut CrashableFs| core.allocate(ino.0, offset, length, mode);
         let grows = mode & libc::FALLOC_FL_PUNCH_HOLE == 0;
-        let asked = Asked { moves: 0, ..Asked::to_write(if grows { length } else { 0 }, grows) };
-        self.on_disk(request, asked, work, |done| answer_empty(reply, done));
+        let op = OperationProfile {
+            io_bytes: 0,
+            ..OperationProfile::for_write(if grows { length } else { 0 }, grows)
+        };
+        self.dispatch(request, op, work, |done| reply_empty(reply, done));
     }
 
     fn release(
@@ -378,11 +409,11 @@ impl Filesystem for Requests {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        let closed = self.quick(|core| {
+        let closed = self.run_without_faults(|core| {
             core.close(handle.0);
             Ok(())
         });
-        answer_empty(reply, closed);
+        reply_empty(reply, closed);
     }
 
     fn fsync(
@@ -409,8 +440,8 @@ impl Filesystem for Requests {
 
     fn opendir(&self, _request: &Request, _ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
         let mut listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
-        listings.next += 1;
-        reply.opened(FileHandle(listings.next), FopenFlags::empty());
+        listings.next_handle += 1;
+        reply.opened(FileHandle(listings.next_handle), FopenFlags::empty());
     }
 
     fn readdir(
@@ -423,16 +454,16 @@ impl Filesystem for Requests {
     ) {
         let mut listings = self.listings.lock().unwrap_or_else(PoisonError::into_inner);
         if offset == 0 || !listings.open.contains_key(&handle.0) {
-            match self.quick(|core| listing(core, ino.0)) {
+            match self.run_without_faults(|core| list_directory(core, ino.0)) {
                 Ok(listing) => listings.open.insert(handle.0, listing),
                 Err(error) => return reply.error(error.into()),
             };
         }
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
-        for (place, (ino, kind, name)) in
+        for (index, (ino, kind, name)) in
             listings.open.get(&handle.0).into_iter().flatten().enumerate().skip(from)
         {
-            if reply.add(INodeNo(*ino), place as u64 + 1, *kind, name) {
+            if reply.add(INodeNo(*ino), index as u64 + 1, *kind, name) {
                 break;
             }
         }
@@ -452,28 +483,30 @@ impl Filesystem for Requests {
     }
 
     fn statfs(&self, _request: &Request, _ino: INodeNo, reply: ReplyStatfs) {
-        let trouble = self.shared.trouble().unwrap_or_default();
-        if trouble.packed {
-            let (all, free) = (self.shared.limit() / BLOCK, self.shared.room() / BLOCK);
-            let files =
-                self.quick(|core| core.room()).map_or((0, 0), |room| (room.f_files, room.f_ffree));
-            let block = u32::try_from(BLOCK).expect("4096");
+        let faults = self.shared.active_faults().unwrap_or_default();
+        if faults.packed {
+            let (all, free) =
+                (self.shared.capacity() / BLOCK_BYTES, self.shared.free_bytes() / BLOCK_BYTES);
+            let files = self
+                .run_without_faults(|core| core.backing_statvfs())
+                .map_or((0, 0), |stats| (stats.f_files, stats.f_ffree));
+            let block = u32::try_from(BLOCK_BYTES).expect("4096");
             return reply.statfs(all, free, free, files.0, files.1, block, 255, block);
         }
-        let is_full = trouble.full;
-        match self.quick(|core| core.room()) {
-            Ok(room) => {
+        let is_full = faults.full;
+        match self.run_without_faults(|core| core.backing_statvfs()) {
+            Ok(stats) => {
                 let (free, available) =
-                    if is_full { (0, 0) } else { (room.f_bfree, room.f_bavail) };
+                    if is_full { (0, 0) } else { (stats.f_bfree, stats.f_bavail) };
                 reply.statfs(
-                    room.f_blocks,
+                    stats.f_blocks,
                     free,
                     available,
-                    room.f_files,
-                    room.f_ffree,
+                    stats.f_files,
+                    stats.f_ffree,
                     4096,
                     255,
-                    u32::try_from(room.f_frsize).unwrap_or(4096),
+                    u32::try_from(stats.f_frsize).unwrap_or(4096),
                 );
             }
             Err(error) => reply.error(error.into()),

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// changes may reach the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Rules {
+#[schemars(rename = "Rules")]
+pub enum DurabilityRules {
     /// Only the guarantees of POSIX: `fsync` of a file makes its contents, length and mode durable
     /// (`fdatasync` omits the mode), and a directory entry is durable only after `fsync` of its
     /// directory. Each unsynced sector and directory entry may survive a crash or not,
@@ -27,7 +28,8 @@ pub enum Rules {
 /// How the power goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-pub enum Cut {
+#[schemars(rename = "Cut")]
+pub enum PowerCut {
     /// Everything that is not durable is lost.
     #[default]
     Clean,

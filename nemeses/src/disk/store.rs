@@ -13,20 +13,20 @@ use super::names::Ino;
 
 /// The host directories that hold a simulated disk's file contents and its mirror.
 #[derive(Clone, Debug)]
-pub(super) struct Store {
+pub(super) struct BackingStore {
     objects: PathBuf,
     mirror: PathBuf,
 }
 
-impl Store {
+impl BackingStore {
     /// Creates both directories if needed, and clears `objects`. They must be on one file system.
-    pub(super) fn new(objects: &Path, mirror: &Path) -> io::Result<Store> {
+    pub(super) fn new(objects: &Path, mirror: &Path) -> io::Result<BackingStore> {
         if objects.try_exists()? {
             fs::remove_dir_all(objects)?;
         }
         fs::create_dir_all(objects)?;
         fs::create_dir_all(mirror)?;
-        Ok(Store { objects: objects.to_owned(), mirror: mirror.to_owned() })
+        Ok(BackingStore { objects: objects.to_owned(), mirror: mirror.to_owned() })
     }
 
     pub(super) fn mirror(&self) -> &Path {
@@ -34,49 +34,53 @@ impl Store {
     }
 
     pub(super) fn create(&self, ino: Ino) -> io::Result<File> {
-        OpenOptions::new().read(true).write(true).create_new(true).open(self.object(ino))
+        OpenOptions::new().read(true).write(true).create_new(true).open(self.object_path(ino))
     }
 
     pub(super) fn open(&self, ino: Ino) -> io::Result<File> {
-        OpenOptions::new().read(true).write(true).open(self.object(ino))
+        OpenOptions::new().read(true).write(true).open(self.object_path(ino))
     }
 
     pub(super) fn delete(&self, ino: Ino) -> io::Result<()> {
-        fs::remove_file(self.object(ino))
+        fs::remove_file(self.object_path(ino))
     }
 
     /// Registers a file that already exists in the mirror as the contents of `ino`.
-    pub(super) fn adopt(&self, ino: Ino, at: &Path) -> io::Result<()> {
-        fs::hard_link(self.mirror.join(at), self.object(ino))
+    pub(super) fn adopt(&self, ino: Ino, path: &Path) -> io::Result<()> {
+        fs::hard_link(self.mirror.join(path), self.object_path(ino))
     }
 
     pub(super) fn set_mode(&self, ino: Ino, mode: u16) -> io::Result<()> {
         // Keep the backing file readable and writable; the kernel enforces the mode reported to it.
-        fs::set_permissions(self.object(ino), Permissions::from_mode(u32::from(mode) | 0o600))
+        fs::set_permissions(self.object_path(ino), Permissions::from_mode(u32::from(mode) | 0o600))
     }
 
-    pub(super) fn show_file(&self, ino: Ino, at: &Path) -> io::Result<()> {
-        fs::hard_link(self.object(ino), self.mirror.join(at))
+    pub(super) fn mirror_file(&self, ino: Ino, path: &Path) -> io::Result<()> {
+        fs::hard_link(self.object_path(ino), self.mirror.join(path))
     }
 
-    pub(super) fn show_directory(&self, at: &Path) -> io::Result<()> {
-        fs::create_dir(self.mirror.join(at))
+    pub(super) fn mirror_directory(&self, path: &Path) -> io::Result<()> {
+        fs::create_dir(self.mirror.join(path))
     }
 
-    pub(super) fn show_link(&self, target: &Path, at: &Path) -> io::Result<()> {
-        std::os::unix::fs::symlink(target, self.mirror.join(at))
+    pub(super) fn mirror_symlink(&self, target: &Path, path: &Path) -> io::Result<()> {
+        std::os::unix::fs::symlink(target, self.mirror.join(path))
     }
 
-    pub(super) fn hide(&self, at: &Path, is_directory: bool) -> io::Result<()> {
-        let path = self.mirror.join(at);
+    pub(super) fn remove_from_mirror(
+        &self,
+        relative_path: &Path,
+        is_directory: bool,
+    ) -> io::Result<()> {
+        let path = self.mirror.join(relative_path);
         if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) }
     }
 
-    pub(super) fn move_shown(&self, from: &Path, to: &Path) -> io::Result<()> {
+    pub(super) fn rename_in_mirror(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(self.mirror.join(from), self.mirror.join(to))
     }
 
-    pub(super) fn hide_all(&self) -> io::Result<()> {
+    pub(super) fn clear_mirror(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.mirror)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
@@ -88,7 +92,7 @@ impl Store {
         Ok(())
     }
 
-    fn object(&self, ino: Ino) -> PathBuf {
+    fn object_path(&self, ino: Ino) -> PathBuf {
         self.objects.join(ino.to_string())
     }
 }

@@ -12,18 +12,18 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::time::Instant;
 
-use super::dice::Dice;
-use super::rules::Rules;
+use super::rules::DurabilityRules;
+use super::survival::SurvivalRng;
 
 /// The atomic write unit in bytes: the smallest of any disk sold. Disks with 4 KiB sectors tear
 /// less.
-pub(super) const SECTOR: u64 = 512;
+pub(super) const SECTOR_BYTES: u64 = 512;
 /// The unit in which previous contents are saved; also ext4's block size.
-pub(super) const PAGE: u64 = 4096;
+pub(super) const PAGE_BYTES: u64 = 4096;
 
 /// Undo data for a page that has unsynced writes or was cut off by an unsynced truncation.
 #[derive(Clone, Debug)]
-struct Page {
+struct DirtyPage {
     /// The page's durable contents; `None` if they are all zeros.
     old: Option<Box<[u8]>>,
     /// Bit mask of the sectors that were written.
@@ -41,7 +41,7 @@ struct Page {
 
 /// The undo log for one file's unsynced writes and resizes.
 #[derive(Clone, Debug)]
-pub(super) struct Unsynced {
+pub(super) struct FileUndoLog {
     durable_length: u64,
     /// The file's minimum length since the last sync; data beyond it was truncated.
     lowest_length: u64,
@@ -49,33 +49,33 @@ pub(super) struct Unsynced {
     resized_length: u64,
     /// Sequence numbers of the first and last unsynced resize.
     resized: Option<(u64, u64)>,
-    pages: BTreeMap<u64, Page>,
+    pages: BTreeMap<u64, DirtyPage>,
     /// Time of the first change since the file was last fully durable.
     pub(super) since: Instant,
 }
 
 /// Constraints that the journal's surviving entries place on a file's state after a power cut.
-pub(super) struct Verdict {
+pub(super) struct CrashConstraints {
     /// Whether the file's resizes survive; `None` to decide at random.
-    pub(super) resizes: Option<bool>,
+    pub(super) keeps_resizes: Option<bool>,
     /// Writes with a lower sequence number always survive.
-    pub(super) bytes_before: u64,
+    pub(super) durable_before: u64,
     /// Sequence number of the first lost entry of an ordered journal; blocks added later are lost.
-    pub(super) journal_ends: u64,
-    pub(super) rules: Rules,
+    pub(super) journal_end: u64,
+    pub(super) rules: DurabilityRules,
 }
 
 /// The writes and truncation that bring a backing file to its state after a power cut.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Image {
+pub(super) struct RollbackPatch {
     pub(super) writes: Vec<(u64, Vec<u8>)>,
     pub(super) length: u64,
     pub(super) sectors_lost: u64,
 }
 
-impl Unsynced {
-    pub(super) fn new(length: u64) -> Unsynced {
-        Unsynced {
+impl FileUndoLog {
+    pub(super) fn new(length: u64) -> FileUndoLog {
+        FileUndoLog {
             durable_length: length,
             lowest_length: length,
             resized_length: length,
@@ -92,12 +92,12 @@ impl Unsynced {
 
     /// Returns whether a power cut would leave this byte range unchanged.
     pub(super) fn is_clean(&self, offset: u64, count: u64) -> bool {
-        let pages = offset / PAGE..(offset + count).div_ceil(PAGE);
+        let pages = offset / PAGE_BYTES..(offset + count).div_ceil(PAGE_BYTES);
         offset + count <= self.durable_length() && self.pages.range(pages).next().is_none()
     }
 
     /// Returns the total size of the saved previous contents.
-    pub(super) fn kept_bytes(&self) -> usize {
+    pub(super) fn undo_bytes(&self) -> usize {
         self.pages.values().filter_map(|page| page.old.as_ref()).map(|old| old.len()).sum()
     }
 
@@ -107,12 +107,12 @@ impl Unsynced {
     }
 
     /// Returns the sequence numbers of the first and last unsynced resize.
-    pub(super) fn resized(&self) -> Option<(u64, u64)> {
+    pub(super) fn resize_sequences(&self) -> Option<(u64, u64)> {
         self.resized
     }
 
     /// Returns whether the file's size has unsynced changes, which `fdatasync` must commit too.
-    pub(super) fn length_differs(&self, length: u64) -> bool {
+    pub(super) fn has_unsynced_length(&self, length: u64) -> bool {
         self.resized.is_some() || length != self.durable_length
     }
 
@@ -126,18 +126,18 @@ impl Unsynced {
     ) -> io::Result<usize> {
         let end = offset + count;
         let mut saved = 0;
-        for number in offset / PAGE..end.div_ceil(PAGE) {
-            saved += self.save(file, number)?;
+        for number in offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES) {
+            saved += self.save_page(file, number)?;
             let page = self.pages.get_mut(&number).expect("it was just saved");
-            let start = number * PAGE;
-            let (from, to) = (offset.max(start) - start, end.min(start + PAGE) - start);
+            let start = number * PAGE_BYTES;
+            let (from, to) = (offset.max(start) - start, end.min(start + PAGE_BYTES) - start);
             if page.written == 0 {
                 page.first = sequence;
             }
-            page.written |= mask(from / SECTOR, to.div_ceil(SECTOR));
-            for sector in from / SECTOR..to.div_ceil(SECTOR) {
+            page.written |= mask(from / SECTOR_BYTES, to.div_ceil(SECTOR_BYTES));
+            for sector in from / SECTOR_BYTES..to.div_ceil(SECTOR_BYTES) {
                 let end = &mut page.ends[usize::try_from(sector).expect("one of eight")];
-                *end = (*end).max(to.min((sector + 1) * SECTOR));
+                *end = (*end).max(to.min((sector + 1) * SECTOR_BYTES));
             }
             page.last = sequence;
             page.dropped = false;
@@ -154,13 +154,13 @@ impl Unsynced {
         sequence: u64,
     ) -> io::Result<()> {
         if to < from {
-            for number in to / PAGE..from.min(self.durable_length).div_ceil(PAGE) {
-                self.save(file, number)?;
+            for number in to / PAGE_BYTES..from.min(self.durable_length).div_ceil(PAGE_BYTES) {
+                self.save_page(file, number)?;
             }
-            for (number, page) in self.pages.range_mut(to / PAGE..) {
-                let first_gone = to.saturating_sub(number * PAGE).div_ceil(SECTOR);
+            for (number, page) in self.pages.range_mut(to / PAGE_BYTES..) {
+                let first_gone = to.saturating_sub(number * PAGE_BYTES).div_ceil(SECTOR_BYTES);
                 page.written &= !mask(first_gone.min(8), 8);
-                let left = to.saturating_sub(number * PAGE);
+                let left = to.saturating_sub(number * PAGE_BYTES);
                 page.ends.iter_mut().for_each(|end| *end = (*end).min(left));
             }
         }
@@ -171,17 +171,17 @@ impl Unsynced {
         Ok(())
     }
 
-    fn save(&mut self, file: &File, number: u64) -> io::Result<usize> {
+    fn save_page(&mut self, file: &File, number: u64) -> io::Result<usize> {
         if self.pages.contains_key(&number) {
             return Ok(0);
         }
-        let start = number * PAGE;
+        let start = number * PAGE_BYTES;
         let mut old = None;
         let mut saved = 0;
         if start < self.durable_length {
             let mut bytes = vec![
                 0;
-                usize::try_from(PAGE.min(self.durable_length - start))
+                usize::try_from(PAGE_BYTES.min(self.durable_length - start))
                     .expect("at most a page")
             ];
             file.read_exact_at(&mut bytes, start)?;
@@ -190,20 +190,21 @@ impl Unsynced {
                 old = Some(bytes.into_boxed_slice());
             }
         }
-        let page = Page { old, written: 0, ends: [0; 8], first: u64::MAX, last: 0, dropped: false };
+        let page =
+            DirtyPage { old, written: 0, ends: [0; 8], first: u64::MAX, last: 0, dropped: false };
         self.pages.insert(number, page);
         Ok(saved)
     }
 
     /// Applies a successful fsync. Returns the pages that an earlier failed fsync dropped, which
     /// stay unsynced, or `None` if there are none.
-    pub(super) fn commit(mut self, length: u64) -> Option<Unsynced> {
+    pub(super) fn commit(mut self, length: u64) -> Option<FileUndoLog> {
         let lowest = self.lowest_length;
         self.pages.retain(|_, page| page.dropped && page.written != 0);
         for (number, page) in &mut self.pages {
-            page.cut_old(lowest.saturating_sub(number * PAGE));
+            page.truncate_old(lowest.saturating_sub(number * PAGE_BYTES));
         }
-        self.settle_length(length);
+        self.set_durable_length(length);
         (!self.pages.is_empty()).then_some(self)
     }
 
@@ -226,7 +227,7 @@ impl Unsynced {
         count: u64,
         length: u64,
     ) -> Vec<(u64, Vec<u8>)> {
-        let range = offset / PAGE..(offset + count).div_ceil(PAGE);
+        let range = offset / PAGE_BYTES..(offset + count).div_ceil(PAGE_BYTES);
         let dropped: Vec<u64> = self
             .pages
             .range(range)
@@ -236,8 +237,8 @@ impl Unsynced {
         let mut on_disk = Vec::new();
         for number in dropped {
             let Some(page) = self.pages.remove(&number) else { continue };
-            let start = number * PAGE;
-            let count = length.saturating_sub(start).min(PAGE);
+            let start = number * PAGE_BYTES;
+            let count = length.saturating_sub(start).min(PAGE_BYTES);
             // Data that was truncated in the meantime reads as zeros.
             let mut bytes = page.old_bytes(0, count);
             let kept = usize::try_from(self.lowest_length.saturating_sub(start).min(count))
@@ -250,27 +251,31 @@ impl Unsynced {
 
     /// Applies a journal commit caused by another file: resizes and the writes before
     /// `durable_before` become durable. Returns `None` if nothing unsynced remains.
-    pub(super) fn commit_journal(mut self, length: u64, bytes_before: u64) -> Option<Unsynced> {
+    pub(super) fn commit_journal(
+        mut self,
+        length: u64,
+        durable_before: u64,
+    ) -> Option<FileUndoLog> {
         let mut durable = self.durable_length;
         if self.resized.is_some() {
             durable = self.resized_length;
             let lowest = self.lowest_length;
             for (number, page) in &mut self.pages {
-                page.cut_old(lowest.saturating_sub(number * PAGE));
+                page.truncate_old(lowest.saturating_sub(number * PAGE_BYTES));
             }
         }
         self.pages.retain(|number, page| {
-            let on_disk = page.written == 0 || (page.first < bytes_before && !page.dropped);
+            let on_disk = page.written == 0 || (page.first < durable_before && !page.dropped);
             if on_disk && page.written != 0 {
-                durable = durable.max(number * PAGE + page.end_of(page.written));
+                durable = durable.max(number * PAGE_BYTES + page.written_end(page.written));
             }
             !on_disk
         });
-        self.settle_length(durable.min(length));
+        self.set_durable_length(durable.min(length));
         (!self.pages.is_empty() || self.durable_length != length).then_some(self)
     }
 
-    fn settle_length(&mut self, length: u64) {
+    fn set_durable_length(&mut self, length: u64) {
         self.durable_length = length;
         self.lowest_length = length;
         self.resized_length = length;
@@ -279,112 +284,126 @@ impl Unsynced {
 
     /// Returns the sequence number of the last write to any page first written before
     /// `durable_before`.
-    pub(super) fn last_write_of_pages_before(&self, bytes_before: u64) -> Option<u64> {
+    pub(super) fn last_write_of_pages_before(&self, durable_before: u64) -> Option<u64> {
         let pages = self
             .pages
             .values()
-            .filter(|page| page.first < bytes_before && !page.dropped && page.written != 0);
+            .filter(|page| page.first < durable_before && !page.dropped && page.written != 0);
         pages.map(|page| page.last).max()
     }
 
     /// Computes the effect of a power cut on the file, whose current size is `length`.
-    pub(super) fn lose(&self, length: u64, verdict: &Verdict, dice: &mut Dice) -> Image {
-        let resizes = self.resized.is_some() && verdict.resizes.unwrap_or_else(|| dice.keeps());
+    pub(super) fn compute_rollback(
+        &self,
+        length: u64,
+        constraints: &CrashConstraints,
+        rng: &mut SurvivalRng,
+    ) -> RollbackPatch {
+        let resizes =
+            self.resized.is_some() && constraints.keeps_resizes.unwrap_or_else(|| rng.survives());
         if self.lowest_length < self.durable_length && !resizes {
             return self.revert();
         }
         let base = if resizes { self.resized_length } else { self.durable_length };
-        let mut image = Image { length: base, ..Image::default() };
+        let mut patch = RollbackPatch { length: base, ..RollbackPatch::default() };
         for (&number, page) in &self.pages {
-            let (kept, lengthens) = self.draw_sectors(number, page, base, verdict, dice);
-            page.lose(number, kept, self.lowest_length, &mut image);
+            let (kept, lengthens) =
+                self.sample_surviving_sectors(number, page, base, constraints, rng);
+            page.restore_lost_sectors(number, kept, self.lowest_length, &mut patch);
             if lengthens && kept != 0 {
-                image.length = image.length.max(number * PAGE + page.end_of(kept));
+                patch.length = patch.length.max(number * PAGE_BYTES + page.written_end(kept));
             }
         }
         // The new length may reach the disk before the data, leaving zeros at the end of the file.
-        if verdict.rules == Rules::PosixStrict && self.durable_length < length && dice.keeps() {
-            image.length = length;
+        if constraints.rules == DurabilityRules::PosixStrict
+            && self.durable_length < length
+            && rng.survives()
+        {
+            patch.length = length;
         }
-        image.length = image.length.min(length);
-        image
+        patch.length = patch.length.min(length);
+        patch
     }
 
     /// Chooses which of a page's written sectors survive, and whether they may extend the file.
-    fn draw_sectors(
+    fn sample_surviving_sectors(
         &self,
         number: u64,
-        page: &Page,
+        page: &DirtyPage,
         base: u64,
-        verdict: &Verdict,
-        dice: &mut Dice,
+        constraints: &CrashConstraints,
+        rng: &mut SurvivalRng,
     ) -> (u8, bool) {
         if page.dropped {
             return (0, false);
         }
-        if page.first < verdict.bytes_before {
+        if page.first < constraints.durable_before {
             return (page.written, true);
         }
-        let inside =
-            page.written & mask(0, base.saturating_sub(number * PAGE).div_ceil(SECTOR).min(8));
+        let inside = page.written
+            & mask(0, base.saturating_sub(number * PAGE_BYTES).div_ceil(SECTOR_BYTES).min(8));
         let stays_inside =
-            page.written == inside && number * PAGE + page.end_of(page.written) <= base;
-        if verdict.rules == Rules::PosixStrict || stays_inside {
-            return (dice.some_of(page.written), true);
+            page.written == inside && number * PAGE_BYTES + page.written_end(page.written) <= base;
+        if constraints.rules == DurabilityRules::PosixStrict || stays_inside {
+            return (rng.surviving_bits(page.written), true);
         }
         // A newly allocated block appears atomically with its journal entry; only existing data can
         // be torn.
-        if page.last < verdict.journal_ends && dice.keeps() {
+        if page.last < constraints.journal_end && rng.survives() {
             (page.written, true)
         } else {
-            (dice.some_of(inside), false)
+            (rng.surviving_bits(inside), false)
         }
     }
 
     /// Returns the patch that undoes every unsynced change.
-    fn revert(&self) -> Image {
-        let mut image = Image { length: self.durable_length, ..Image::default() };
+    fn revert(&self) -> RollbackPatch {
+        let mut patch = RollbackPatch { length: self.durable_length, ..RollbackPatch::default() };
         for (&number, page) in &self.pages {
-            let start = number * PAGE;
-            let count = self.durable_length.saturating_sub(start).min(PAGE);
+            let start = number * PAGE_BYTES;
+            let count = self.durable_length.saturating_sub(start).min(PAGE_BYTES);
             if count > 0 {
-                image.writes.push((start, page.old_bytes(0, count)));
+                patch.writes.push((start, page.old_bytes(0, count)));
             }
-            image.sectors_lost += u64::from(page.written.count_ones());
+            patch.sectors_lost += u64::from(page.written.count_ones());
         }
-        image
+        patch
     }
 
     /// Returns the contents that a clean power cut would leave, given the file's `current`
     /// contents.
     pub(super) fn durable_bytes(&self, current: &[u8]) -> Vec<u8> {
-        let image = if self.lowest_length < self.durable_length {
+        let patch = if self.lowest_length < self.durable_length {
             self.revert()
         } else {
-            let verdict = Verdict {
-                resizes: Some(false),
-                bytes_before: 0,
-                journal_ends: 0,
-                rules: Rules::PosixStrict,
+            let constraints = CrashConstraints {
+                keeps_resizes: Some(false),
+                durable_before: 0,
+                journal_end: 0,
+                rules: DurabilityRules::PosixStrict,
             };
-            self.lose(current.len() as u64, &verdict, &mut Dice::new(super::rules::Cut::Clean))
+            self.compute_rollback(
+                current.len() as u64,
+                &constraints,
+                &mut SurvivalRng::new(super::rules::PowerCut::Clean),
+            )
         };
         let mut bytes = current.to_vec();
-        for (offset, old) in image.writes {
+        for (offset, old) in patch.writes {
             let start = usize::try_from(offset).expect("it fits into memory");
             let end = start + old.len();
             bytes.resize(bytes.len().max(end), 0);
             bytes[start..end].copy_from_slice(&old);
         }
-        bytes.resize(usize::try_from(image.length).expect("it fits into memory"), 0);
+        bytes.resize(usize::try_from(patch.length).expect("it fits into memory"), 0);
         bytes
     }
 }
 
-impl Page {
+impl DirtyPage {
     /// Returns the end of the data written to `sectors`, as an offset in the page; 0 if there is
     /// none.
-    fn end_of(&self, sectors: u8) -> u64 {
+    fn written_end(&self, sectors: u8) -> u64 {
         (0..8)
             .filter(|sector| sectors & 1 << sector != 0)
             .map(|sector| self.ends[sector])
@@ -395,7 +414,7 @@ impl Page {
     /// Returns `count` bytes of the previous contents from sector `from`, padded with zeros.
     fn old_bytes(&self, from: u64, count: u64) -> Vec<u8> {
         let (start, count) = (
-            usize::try_from(from * SECTOR).expect("within a page"),
+            usize::try_from(from * SECTOR_BYTES).expect("within a page"),
             usize::try_from(count).expect("within a page"),
         );
         let old = self.old.as_deref().unwrap_or_default().get(start..).unwrap_or_default();
@@ -405,7 +424,7 @@ impl Page {
     }
 
     /// Zeroes the saved previous contents from offset `keep` on.
-    fn cut_old(&mut self, keep: u64) {
+    fn truncate_old(&mut self, keep: u64) {
         if let Some(old) = &mut self.old
             && keep < old.len() as u64
         {
@@ -415,15 +434,15 @@ impl Page {
     }
 
     /// Adds writes to `patch` that restore the written sectors that are not in the mask `kept`.
-    fn lose(&self, number: u64, kept: u8, lowest: u64, image: &mut Image) {
+    fn restore_lost_sectors(&self, number: u64, kept: u8, lowest: u64, patch: &mut RollbackPatch) {
         for sector in (0..8).filter(|sector| self.written & !kept & 1 << sector != 0) {
-            let start = number * PAGE + sector * SECTOR;
-            let mut bytes = self.old_bytes(sector, SECTOR);
-            let stood =
-                usize::try_from(lowest.saturating_sub(start).min(SECTOR)).expect("within a sector");
-            bytes[stood..].fill(0);
-            image.writes.push((start, bytes));
-            image.sectors_lost += 1;
+            let start = number * PAGE_BYTES + sector * SECTOR_BYTES;
+            let mut bytes = self.old_bytes(sector, SECTOR_BYTES);
+            let n_valid = usize::try_from(lowest.saturating_sub(start).min(SECTOR_BYTES))
+                .expect("within a sector");
+            bytes[n_valid..].fill(0);
+            patch.writes.push((start, bytes));
+            patch.sectors_lost += 1;
         }
     }
 }

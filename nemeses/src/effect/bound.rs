@@ -7,19 +7,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::link::{Burst, CERTAIN_PPM, Quality};
+use crate::link_quality::{BurstLoss, CERTAIN_PPM, LinkQuality};
 
-const DEVIATIONS: f64 = 5.0;
+const TOLERANCE_STD_DEVS: f64 = 5.0;
 /// Minimum number of datagrams in a flow that measures a probability. A low probability needs a
 /// longer flow, so that about sixty datagrams are affected.
-const FLOW_MIN: u32 = 1000;
-const FLOW_MAX: u32 = 10_000;
-const HITS: u32 = 60;
+const FLOW_LENGTH_MIN: u32 = 1000;
+const FLOW_LENGTH_MAX: u32 = 10_000;
+const EXPECTED_HITS: u32 = 60;
 
 /// A measured value and the inclusive range in which it is expected to lie.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Bound {
+pub struct MeasurementBound {
     /// Name of the measured quantity, with its unit.
     pub what: String,
     /// The measured value.
@@ -31,9 +31,13 @@ pub struct Bound {
     pub most: Option<u64>,
 }
 
-impl Bound {
-    pub(crate) fn new(what: &str, seen: u64, (least, most): (u64, Option<u64>)) -> Bound {
-        Bound { what: what.into(), seen, least, most }
+impl MeasurementBound {
+    pub(crate) fn new(
+        quantity: &str,
+        measured: u64,
+        (least, most): (u64, Option<u64>),
+    ) -> MeasurementBound {
+        MeasurementBound { what: quantity.into(), seen: measured, least, most }
     }
 
     /// Returns whether the measured value lies within the expected range.
@@ -45,57 +49,61 @@ impl Bound {
 
 /// Returns the number of datagrams needed to measure all given probabilities, or 0 if all are 0.
 /// Each entry is a probability in ppm and its variance factor.
-pub(super) fn flow_length(shares: &[(u32, f64)]) -> u32 {
-    let shown = shares.iter().filter(|(share_ppm, _)| *share_ppm > 0);
-    let lengths = shown.map(|(share_ppm, variance)| {
-        f64::from(HITS) * variance * f64::from(CERTAIN_PPM) / f64::from(*share_ppm)
+pub(super) fn required_flow_length(probabilities: &[(u32, f64)]) -> u32 {
+    let nonzero = probabilities.iter().filter(|(share_ppm, _)| *share_ppm > 0);
+    let lengths = nonzero.map(|(share_ppm, variance)| {
+        f64::from(EXPECTED_HITS) * variance * f64::from(CERTAIN_PPM) / f64::from(*share_ppm)
     });
     let most = lengths.fold(0.0, f64::max);
-    if most > 0.0 { (most as u32).clamp(FLOW_MIN, FLOW_MAX) } else { 0 }
+    if most > 0.0 { (most as u32).clamp(FLOW_LENGTH_MIN, FLOW_LENGTH_MAX) } else { 0 }
 }
 
 /// Returns the expected range of the number of affected datagrams out of `n`. A probability of 0
 /// still allows a few, because buffers can overflow on a loaded machine.
-pub(super) fn binomial(n: u32, share_ppm: u32, variance_factor: f64) -> (u64, Option<u64>) {
-    if share_ppm == 0 {
+pub(super) fn binomial_range(
+    n: u32,
+    probability_ppm: u32,
+    variance_factor: f64,
+) -> (u64, Option<u64>) {
+    if probability_ppm == 0 {
         return (0, Some(u64::from(n / 1000 + 5)));
     }
-    let (trials, share) = (f64::from(n), f64::from(share_ppm) / f64::from(CERTAIN_PPM));
+    let (trials, share) = (f64::from(n), f64::from(probability_ppm) / f64::from(CERTAIN_PPM));
     let (mean, deviation) =
         (trials * share, (trials * share * (1.0 - share) * variance_factor).sqrt());
-    let reach = DEVIATIONS * deviation;
-    ((mean - reach).max(0.0).floor() as u64, Some((mean + reach).ceil() as u64))
+    let tolerance = TOLERANCE_STD_DEVS * deviation;
+    ((mean - tolerance).max(0.0).floor() as u64, Some((mean + tolerance).ceil() as u64))
 }
 
 /// Returns the factor by which burst loss raises the variance over independent trials. With
 /// correlation r between consecutive packets, the factor tends to (1 + r) / (1 - r).
-pub(super) fn burst_variance(burst: Option<Burst>) -> f64 {
+pub(super) fn burst_variance_factor(burst: Option<BurstLoss>) -> f64 {
     let Some(burst) = burst else { return 1.0 };
-    let turns = f64::from(burst.enter_ppm + burst.leave_ppm) / f64::from(CERTAIN_PPM);
+    let transition_sum = f64::from(burst.enter_ppm + burst.leave_ppm) / f64::from(CERTAIN_PPM);
     // A negatively correlated Markov chain has a factor below 1; treat it as independent trials.
-    ((2.0 - turns) / turns.max(f64::EPSILON)).max(1.0)
+    ((2.0 - transition_sum) / transition_sum.max(f64::EPSILON)).max(1.0)
 }
 
 /// Returns the expected range of the median one-way latency, in microseconds. A heal must remove at
 /// least half of the delay it should. An injection has no upper bound, because a slow machine adds
 /// delay of its own.
-pub(super) fn delay(before: &Quality, now: &Quality) -> (u64, Option<u64>) {
-    let spread = 3 * now.jitter_us;
-    let least = now.delay_us.saturating_sub(spread);
-    let most = (before.delay_us > now.delay_us).then(|| {
-        let went_away = before.delay_us - now.delay_us;
-        now.delay_us + spread + went_away.div_ceil(2)
+pub(super) fn latency_range(before: &LinkQuality, after: &LinkQuality) -> (u64, Option<u64>) {
+    let spread = 3 * after.jitter_us;
+    let least = after.delay_us.saturating_sub(spread);
+    let most = (before.delay_us > after.delay_us).then(|| {
+        let removed_us = before.delay_us - after.delay_us;
+        after.delay_us + spread + removed_us.div_ceil(2)
     });
-    (least, most.filter(|_| !adds_waits(now)))
+    (least, most.filter(|_| !has_unpredictable_delay(after)))
 }
 
 /// Returns whether a rate limit, flap or stall can drop or delay packets by an unknown amount.
-pub(super) fn adds_waits(quality: &Quality) -> bool {
+pub(super) fn has_unpredictable_delay(quality: &LinkQuality) -> bool {
     quality.rate.is_some() || quality.flap.is_some() || quality.stall.is_some()
 }
 
 /// Returns whether the link randomly drops or corrupts packets.
-pub(super) fn adds_losses(quality: &Quality) -> bool {
+pub(super) fn has_random_loss(quality: &LinkQuality) -> bool {
     quality.mean_loss_ppm() > 0 || quality.corrupt_ppm > 0 || quality.corrupt_past_checksum_ppm > 0
 }
 
@@ -104,40 +112,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_of_loss_tells_it_from_none() {
+    fn loss_range_does_not_overlap_no_loss_range() {
         for share in [10_000, 20_000, 100_000, 500_000, 990_000] {
-            let n = flow_length(&[(share, 1.0), (0, 9.0)]);
-            let (least, _) = binomial(n, share, 1.0);
-            let (_, none) = binomial(n, 0, 1.0);
+            let n = required_flow_length(&[(share, 1.0), (0, 9.0)]);
+            let (least, _) = binomial_range(n, share, 1.0);
+            let (_, none) = binomial_range(n, 0, 1.0);
             assert!(n >= 1000 && least > none.unwrap(), "{share}: {n}, {least}");
         }
-        assert_eq!(flow_length(&[(0, 1.0)]), 0);
-        let n = flow_length(&[(100_000, 9.0)]);
-        assert!(binomial(n, 100_000, 9.0).0 > binomial(n, 0, 1.0).1.unwrap(), "{n}");
+        assert_eq!(required_flow_length(&[(0, 1.0)]), 0);
+        let n = required_flow_length(&[(100_000, 9.0)]);
+        assert!(binomial_range(n, 100_000, 9.0).0 > binomial_range(n, 0, 1.0).1.unwrap(), "{n}");
     }
 
     #[test]
     fn the_interval_is_that_of_the_binomial() {
         // Mean 100, standard deviation 9.49.
-        assert_eq!(binomial(1000, 100_000, 1.0), (52, Some(148)));
-        assert_eq!(binomial(1000, 0, 1.0), (0, Some(6)));
-        let burst = Burst { enter_ppm: 20_000, leave_ppm: 180_000, loss_ppm: 1_000_000 };
-        assert!((burst_variance(Some(burst)) - 9.0).abs() < 1e-9);
-        assert_eq!(binomial(1000, 100_000, 9.0), (0, Some(243)));
+        assert_eq!(binomial_range(1000, 100_000, 1.0), (52, Some(148)));
+        assert_eq!(binomial_range(1000, 0, 1.0), (0, Some(6)));
+        let burst = BurstLoss { enter_ppm: 20_000, leave_ppm: 180_000, loss_ppm: 1_000_000 };
+        assert!((burst_variance_factor(Some(burst)) - 9.0).abs() < 1e-9);
+        assert_eq!(binomial_range(1000, 100_000, 9.0), (0, Some(243)));
     }
 
     #[test]
-    fn a_heal_of_a_delay_is_told_from_none_and_a_slow_machine_is_no_failure() {
-        let slow = |delay_us| Quality { delay_us, ..Quality::default() };
-        assert_eq!(delay(&slow(0), &slow(50_000)), (50_000, None));
-        assert_eq!(delay(&slow(50_000), &slow(0)), (0, Some(25_000)));
-        assert_eq!(delay(&slow(80_000), &slow(50_000)), (50_000, Some(65_000)));
+    fn latency_has_an_upper_bound_only_after_a_heal() {
+        let slow = |delay_us| LinkQuality { delay_us, ..LinkQuality::default() };
+        assert_eq!(latency_range(&slow(0), &slow(50_000)), (50_000, None));
+        assert_eq!(latency_range(&slow(50_000), &slow(0)), (0, Some(25_000)));
+        assert_eq!(latency_range(&slow(80_000), &slow(50_000)), (50_000, Some(65_000)));
     }
 
     #[test]
-    fn a_bound_holds_from_end_to_end() {
-        let holds = |seen| Bound::new("x", seen, (2, Some(4))).holds();
+    fn bounds_are_inclusive() {
+        let holds = |seen| MeasurementBound::new("x", seen, (2, Some(4))).holds();
         assert_eq!([1, 2, 4, 5].map(holds), [false, true, true, false]);
-        assert!(Bound::new("x", u64::MAX, (2, None)).holds());
+        assert!(MeasurementBound::new("x", u64::MAX, (2, None)).holds());
     }
 }

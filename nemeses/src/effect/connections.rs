@@ -5,45 +5,46 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::time::Duration;
 
-use crate::link::Pair;
-use crate::patience::Patience;
-use crate::{Error, Result, Target, netns};
+use crate::deadline::AdaptiveDeadline;
+use crate::link_quality::DirectedLink;
+use crate::{Error, Result, TargetNode, netns};
 
 /// Timeout for opening a probe connection; a lossy link may need retransmissions.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-const LOOK: Duration = Duration::from_millis(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A TCP connection from a link's sender to its receiver. The prober owns both sockets.
 #[derive(Debug)]
-pub struct Connection {
-    ends: [TcpStream; 2],
+pub struct ResetProbe {
+    streams: [TcpStream; 2],
     address: SocketAddrV4,
     listener: TcpListener,
 }
 
 /// The result of an attempt to open a probe connection.
 #[derive(Debug)]
-pub enum Opening {
+pub enum ConnectOutcome {
     /// The connection is established.
-    Open(Connection),
+    Open(ResetProbe),
     /// The connection was refused or reset.
     Refused,
     /// The attempt timed out, or failed for a reason other than a refusal.
     Late,
 }
 
-pub(super) fn target<'a>(ends: &'a [Target], id: &str) -> Result<&'a Target> {
-    let found = ends.iter().find(|end| end.id == id);
+pub(super) fn find_endpoint<'a>(endpoints: &'a [TargetNode], id: &str) -> Result<&'a TargetNode> {
+    let found = endpoints.iter().find(|end| end.id == id);
     found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
 }
 
-impl Connection {
+impl ResetProbe {
     /// Tries to open a TCP connection over the link `pair`.
     ///
     /// # Errors
     /// If an endpoint of the link is unknown, or its namespace cannot be entered.
-    pub fn open(ends: &[Target], pair: &Pair) -> Result<Opening> {
-        let (from, to) = (target(ends, &pair.from)?, target(ends, &pair.to)?);
+    pub fn open(endpoints: &[TargetNode], pair: &DirectedLink) -> Result<ConnectOutcome> {
+        let (from, to) =
+            (find_endpoint(endpoints, &pair.from)?, find_endpoint(endpoints, &pair.to)?);
         let what = |what: &str| format!("{what} for a probe of link {pair}");
         let listener = netns::in_namespace(netns::open(&to.namespace)?, || {
             TcpListener::bind((to.address, 0))
@@ -56,46 +57,50 @@ impl Connection {
         };
         let client = match connect(from, address)? {
             Ok(client) => client,
-            Err(error) if is_reset(&error) => return Ok(Opening::Refused),
-            Err(_) => return Ok(Opening::Late),
+            Err(error) if is_reset_error(&error) => return Ok(ConnectOutcome::Refused),
+            Err(_) => return Ok(ConnectOutcome::Late),
         };
         // The client is connected, so the connection is in the accept queue, or will be once a lost
         // final ACK is retransmitted.
         listener.set_nonblocking(true).map_err(Error::system(what("listen")))?;
-        let limit = Patience::new(CONNECT_LIMIT);
-        while !limit.is_over() {
+        let deadline = AdaptiveDeadline::new(CONNECT_TIMEOUT);
+        while !deadline.is_over() {
             if let Ok((server, _)) = listener.accept() {
-                let ends = [client, server];
-                for end in &ends {
-                    end.set_read_timeout(Some(LOOK))
+                let endpoints = [client, server];
+                for end in &endpoints {
+                    end.set_read_timeout(Some(POLL_INTERVAL))
                         .map_err(Error::system(what("set a timeout")))?;
                 }
-                return Ok(Opening::Open(Connection { ends, address, listener }));
+                return Ok(ConnectOutcome::Open(ResetProbe {
+                    streams: endpoints,
+                    address,
+                    listener,
+                }));
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        Ok(Opening::Late)
+        Ok(ConnectOutcome::Late)
     }
 
     /// Returns whether both sockets see a reset within `timeout`. Both keep writing, so a socket
     /// that missed the first RST provokes another.
-    pub fn is_reset(&mut self, bound: Duration) -> bool {
-        let limit = Patience::new(bound);
+    pub fn is_reset(&mut self, timeout: Duration) -> bool {
+        let deadline = AdaptiveDeadline::new(timeout);
         let mut gone = [false; 2];
         loop {
-            for (end, gone) in self.ends.iter_mut().zip(&mut gone) {
-                *gone = *gone || is_gone(end);
+            for (end, gone) in self.streams.iter_mut().zip(&mut gone) {
+                *gone = *gone || is_stream_closed(end);
             }
-            if gone == [true; 2] || limit.is_over() {
+            if gone == [true; 2] || deadline.is_over() {
                 return gone == [true; 2];
             }
         }
     }
 
     /// Returns whether the connection still delivers bytes in both directions within `timeout`.
-    pub fn is_alive(&mut self, bound: Duration) -> bool {
-        let [client, server] = &mut self.ends;
-        carries(client, server, bound) && carries(server, client, bound)
+    pub fn is_alive(&mut self, timeout: Duration) -> bool {
+        let [client, server] = &mut self.streams;
+        can_deliver(client, server, timeout) && can_deliver(server, client, timeout)
     }
 
     /// Returns whether a new connection to the same listener is refused, or `None` if the attempt
@@ -103,10 +108,14 @@ impl Connection {
     ///
     /// # Errors
     /// If the namespace cannot be entered.
-    pub fn is_refused(&self, ends: &[Target], pair: &Pair) -> Result<Option<bool>> {
-        let from = target(ends, &pair.from)?;
+    pub fn is_refused(
+        &self,
+        endpoints: &[TargetNode],
+        pair: &DirectedLink,
+    ) -> Result<Option<bool>> {
+        let from = find_endpoint(endpoints, &pair.from)?;
         let outcome = netns::in_namespace(netns::open(&from.namespace)?, || {
-            TcpStream::connect_timeout(&self.address.into(), CONNECT_LIMIT)
+            TcpStream::connect_timeout(&self.address.into(), CONNECT_TIMEOUT)
         })?;
         // Drain the accept queue in case the connection succeeded.
         let _ = self.listener.accept();
@@ -118,12 +127,12 @@ impl Connection {
     }
 }
 
-fn connect(from: &Target, address: SocketAddrV4) -> Result<std::io::Result<TcpStream>> {
+fn connect(from: &TargetNode, address: SocketAddrV4) -> Result<std::io::Result<TcpStream>> {
     let namespace = netns::open(&from.namespace)?;
-    netns::in_namespace(namespace, || TcpStream::connect_timeout(&address.into(), CONNECT_LIMIT))
+    netns::in_namespace(namespace, || TcpStream::connect_timeout(&address.into(), CONNECT_TIMEOUT))
 }
 
-fn is_reset(error: &std::io::Error) -> bool {
+fn is_reset_error(error: &std::io::Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::ConnectionRefused
@@ -134,24 +143,24 @@ fn is_reset(error: &std::io::Error) -> bool {
     )
 }
 
-fn is_gone(end: &mut TcpStream) -> bool {
-    if let Err(error) = end.write_all(b"?") {
-        return is_reset(&error);
+fn is_stream_closed(stream: &mut TcpStream) -> bool {
+    if let Err(error) = stream.write_all(b"?") {
+        return is_reset_error(&error);
     }
-    match end.read(&mut [0; 64]) {
+    match stream.read(&mut [0; 64]) {
         // EOF: the peer saw the reset first and closed the connection.
         Ok(0) => true,
         Ok(_) => false,
-        Err(error) => is_reset(&error),
+        Err(error) => is_reset_error(&error),
     }
 }
 
-fn carries(from: &mut TcpStream, to: &mut TcpStream, bound: Duration) -> bool {
-    let limit = Patience::new(bound);
+fn can_deliver(from: &mut TcpStream, to: &mut TcpStream, timeout: Duration) -> bool {
+    let deadline = AdaptiveDeadline::new(timeout);
     if from.write_all(b"!").is_err() {
         return false;
     }
-    while !limit.is_over() {
+    while !deadline.is_over() {
         match to.read(&mut [0; 64]) {
             Ok(0) => return false,
             Ok(_) => return true,
@@ -162,9 +171,9 @@ fn carries(from: &mut TcpStream, to: &mut TcpStream, bound: Duration) -> bool {
     false
 }
 
-impl Drop for Connection {
+impl Drop for ResetProbe {
     fn drop(&mut self) {
-        for end in &self.ends {
+        for end in &self.streams {
             // An error only means that the connection is already closed.
             let _ = end.shutdown(Shutdown::Both);
         }

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use nix::sys::socket::{setsockopt, sockopt};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::seen::{Arrival, Seen};
-use crate::link::Pair;
+use super::measurement::{DatagramArrival, FlowMeasurement};
+use crate::deadline::AdaptiveDeadline;
+use crate::link_quality::DirectedLink;
 use crate::ordered::Gather;
-use crate::patience::Patience;
-use crate::{Error, Result, Target, netns};
+use crate::{Error, Result, TargetNode, netns};
 
 /// Size of the probe header: magic, nonce, sequence number, sender index, receiver index.
 const HEADER_BYTES: usize = 8 + 8 + 4 + 2 + 2;
@@ -25,11 +25,11 @@ const IP_AND_UDP_BYTES: usize = 28;
 /// Receive buffer size, enough for a burst of a thousand datagrams.
 const BUFFER_BYTES: usize = 4 << 20;
 /// Maximum timeout of one `poll`, kept short so that a host stall shows up as a late wake-up.
-const WAIT_MAX: Duration = Duration::from_millis(10);
+const POLL_TIMEOUT_MAX: Duration = Duration::from_millis(10);
 
 /// Parameters of the stream of probe datagrams sent over each link.
 #[derive(Clone, Copy, Debug)]
-pub struct Flow {
+pub struct ProbeFlow {
     /// Number of datagrams.
     pub n: u32,
     /// Size of each datagram as an IP packet; at least 52.
@@ -42,35 +42,35 @@ pub struct Flow {
 
 /// Measures links with a long-lived UDP socket in each endpoint's namespace.
 #[derive(Debug)]
-pub struct Meter {
-    ends: Vec<End>,
+pub struct LinkMeter {
+    endpoints: Vec<MeterEndpoint>,
     nonce: u64,
-    stall: Duration,
+    longest_stall: Duration,
 }
 
 #[derive(Debug)]
-struct End {
+struct MeterEndpoint {
     id: String,
     address: SocketAddrV4,
     socket: UdpSocket,
 }
 
 /// The measurement in progress on one link.
-struct Going {
-    pair: Pair,
+struct ActiveFlow {
+    pair: DirectedLink,
     from: usize,
     to: usize,
-    seen: Seen,
+    measurement: FlowMeasurement,
 }
 
-impl Meter {
+impl LinkMeter {
     /// Opens a UDP socket in each endpoint's namespace.
     ///
     /// # Errors
     /// If a namespace cannot be entered or lacks its endpoint's address.
-    pub fn open(ends: &[Target]) -> Result<Meter> {
-        let ends = ends.iter().map(End::open).collect::<Result<_>>()?;
-        Ok(Meter { ends, nonce: 0, stall: Duration::ZERO })
+    pub fn open(endpoints: &[TargetNode]) -> Result<LinkMeter> {
+        let endpoints = endpoints.iter().map(MeterEndpoint::open).collect::<Result<_>>()?;
+        Ok(LinkMeter { endpoints, nonce: 0, longest_stall: Duration::ZERO })
     }
 
     /// Sends `flow` over all `links` concurrently and returns the measurement of each link.
@@ -79,54 +79,61 @@ impl Meter {
     /// If an endpoint of a link is unknown, or polling the sockets fails.
     pub fn measure(
         &mut self,
-        links: impl IntoIterator<Item = Pair>,
-        flow: Flow,
-    ) -> Result<BTreeMap<Pair, Seen>> {
+        links: impl IntoIterator<Item = DirectedLink>,
+        flow: ProbeFlow,
+    ) -> Result<BTreeMap<DirectedLink, FlowMeasurement>> {
         self.nonce += 1;
-        self.stall = Duration::ZERO;
-        let mut going =
-            links.into_iter().map(|pair| self.start(pair)).collect::<Result<Vec<_>>>()?;
-        if going.is_empty() {
+        self.longest_stall = Duration::ZERO;
+        let mut flows =
+            links.into_iter().map(|pair| self.start_flow(pair)).collect::<Result<Vec<_>>>()?;
+        if flows.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let begin = Instant::now();
+        let start = Instant::now();
         let ns_since =
-            |begin: Instant| u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            |start: Instant| u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         for number in 0..flow.n {
-            let due = begin + flow.spacing * number;
+            let due = start + flow.spacing * number;
             while Instant::now() < due {
-                self.receive(&mut going, begin, due, flow)?;
+                self.receive(&mut flows, start, due, flow)?;
             }
-            for link in &mut going {
-                let datagram = self.datagram(link, number, flow);
-                link.seen.sent_ns.push(ns_since(begin));
+            for link in &mut flows {
+                let datagram = self.build_datagram(link, number, flow);
+                link.measurement.sent_ns.push(ns_since(start));
                 // A failed send counts as a lost datagram.
-                let _ = self.ends[link.from].socket.send_to(&datagram, self.ends[link.to].address);
+                let _ = self.endpoints[link.from]
+                    .socket
+                    .send_to(&datagram, self.endpoints[link.to].address);
             }
-            self.drain(&mut going, begin, flow);
+            self.drain_sockets(&mut flows, start, flow);
         }
-        let limit = Patience::new(flow.patience);
-        while !limit.is_over() && going.iter().any(|link| link.seen.lost() > 0) {
-            self.receive(&mut going, begin, Instant::now() + limit.left(), flow)?;
+        let deadline = AdaptiveDeadline::new(flow.patience);
+        while !deadline.is_over() && flows.iter().any(|link| link.measurement.n_lost() > 0) {
+            self.receive(&mut flows, start, Instant::now() + deadline.remaining(), flow)?;
         }
-        Ok(going.into_iter().map(|link| (link.pair, link.seen)).gather())
+        Ok(flows.into_iter().map(|link| (link.pair, link.measurement)).gather())
     }
 
     /// Returns the longest host stall during the last flow; a stall inflates measured latencies.
     pub(super) fn longest_stall(&self) -> Duration {
-        self.stall
+        self.longest_stall
     }
 
-    fn start(&self, pair: Pair) -> Result<Going> {
-        let place = |id: &String| {
-            let found = self.ends.iter().position(|end| end.id == *id);
+    fn start_flow(&self, pair: DirectedLink) -> Result<ActiveFlow> {
+        let index_of = |id: &String| {
+            let found = self.endpoints.iter().position(|end| end.id == *id);
             found.ok_or_else(|| Error::Unusable(format!("unknown network endpoint `{id}`")))
         };
-        Ok(Going { from: place(&pair.from)?, to: place(&pair.to)?, pair, seen: Seen::default() })
+        Ok(ActiveFlow {
+            from: index_of(&pair.from)?,
+            to: index_of(&pair.to)?,
+            pair,
+            measurement: FlowMeasurement::default(),
+        })
     }
 
     /// Builds a datagram whose whole content is deterministic, so that a bit flip is detected.
-    fn datagram(&self, link: &Going, number: u32, flow: Flow) -> Vec<u8> {
+    fn build_datagram(&self, link: &ActiveFlow, number: u32, flow: ProbeFlow) -> Vec<u8> {
         let length = flow.bytes.saturating_sub(IP_AND_UDP_BYTES).max(HEADER_BYTES);
         let mut datagram = Vec::with_capacity(length);
         datagram.extend_from_slice(&MAGIC);
@@ -141,38 +148,38 @@ impl Meter {
     /// Waits for datagrams, at most until `until`, and records those that arrive.
     fn receive(
         &mut self,
-        going: &mut [Going],
-        begin: Instant,
+        flows: &mut [ActiveFlow],
+        start: Instant,
         until: Instant,
-        flow: Flow,
+        flow: ProbeFlow,
     ) -> Result<()> {
         let now = Instant::now();
-        let left = until.saturating_duration_since(now).min(WAIT_MAX);
+        let left = until.saturating_duration_since(now).min(POLL_TIMEOUT_MAX);
         let due = now + left;
         let left = Timespec {
             tv_sec: i64::try_from(left.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: left.subsec_nanos().into(),
         };
         let mut polled: Vec<PollFd<'_>> =
-            self.ends.iter().map(|end| PollFd::new(&end.socket, PollFlags::IN)).collect();
+            self.endpoints.iter().map(|end| PollFd::new(&end.socket, PollFlags::IN)).collect();
         match poll(&mut polled, Some(&left)) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(Error::system("wait for datagrams")(error)),
         }
-        self.stall = self.stall.max(due.elapsed());
-        self.drain(going, begin, flow);
+        self.longest_stall = self.longest_stall.max(due.elapsed());
+        self.drain_sockets(flows, start, flow);
         Ok(())
     }
 
-    fn drain(&self, going: &mut [Going], begin: Instant, flow: Flow) {
+    fn drain_sockets(&self, flows: &mut [ActiveFlow], start: Instant, flow: ProbeFlow) {
         let mut datagram = [0; 1 << 16];
-        for (to, end) in self.ends.iter().enumerate() {
+        for (to, end) in self.endpoints.iter().enumerate() {
             while let Ok((length, SocketAddr::V4(sender))) = end.socket.recv_from(&mut datagram) {
-                let arrived_ns = u64::try_from(begin.elapsed().as_nanos()).unwrap_or(u64::MAX);
-                let from = self.ends.iter().position(|end| end.address == sender);
-                let link = going.iter_mut().find(|link| link.to == to && Some(link.from) == from);
+                let arrived_ns = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
+                let from = self.endpoints.iter().position(|end| end.address == sender);
+                let link = flows.iter_mut().find(|link| link.to == to && Some(link.from) == from);
                 if let Some(link) = link {
-                    self.take(link, &datagram[..length], arrived_ns, flow);
+                    self.record_datagram(link, &datagram[..length], arrived_ns, flow);
                 }
             }
         }
@@ -180,7 +187,13 @@ impl Meter {
 
     /// Records a datagram from the link's sender as intact or corrupted. Datagrams of earlier flows
     /// are ignored.
-    fn take(&self, link: &mut Going, datagram: &[u8], arrived_ns: u64, flow: Flow) {
+    fn record_datagram(
+        &self,
+        link: &mut ActiveFlow,
+        datagram: &[u8],
+        arrived_ns: u64,
+        flow: ProbeFlow,
+    ) {
         let field = |range: std::ops::Range<usize>| datagram.get(range);
         let earlier = field(0..8) == Some(&MAGIC[..])
             && field(8..16).is_some_and(|nonce| {
@@ -191,18 +204,18 @@ impl Meter {
         }
         let number = field(16..20).and_then(|bytes| bytes.try_into().ok()).map(u32::from_be_bytes);
         let intact = number.filter(|number| {
-            (*number as usize) < link.seen.sent_ns.len()
-                && self.datagram(link, *number, flow) == datagram
+            (*number as usize) < link.measurement.sent_ns.len()
+                && self.build_datagram(link, *number, flow) == datagram
         });
         match intact {
-            Some(number) => link.seen.arrivals.push(Arrival { number, arrived_ns }),
-            None => link.seen.n_damaged += 1,
+            Some(number) => link.measurement.arrivals.push(DatagramArrival { number, arrived_ns }),
+            None => link.measurement.n_damaged += 1,
         }
     }
 }
 
-impl End {
-    fn open(target: &Target) -> Result<End> {
+impl MeterEndpoint {
+    fn open(target: &TargetNode) -> Result<MeterEndpoint> {
         let address: Ipv4Addr = target.address;
         let open = || -> std::io::Result<(UdpSocket, SocketAddr)> {
             let socket = UdpSocket::bind((address, 0))?;
@@ -218,7 +231,11 @@ impl End {
         let opened = netns::in_namespace(namespace, open)?;
         let (socket, bound) =
             opened.map_err(Error::system(format!("open a probe socket at `{}`", target.id)))?;
-        Ok(End { id: target.id.clone(), address: SocketAddrV4::new(address, bound.port()), socket })
+        Ok(MeterEndpoint {
+            id: target.id.clone(),
+            address: SocketAddrV4::new(address, bound.port()),
+            socket,
+        })
     }
 }
 
@@ -227,17 +244,17 @@ mod tests {
     use super::*;
 
     /// Returns a meter with two endpoints on loopback.
-    fn meter() -> Meter {
+    fn loopback_meter() -> LinkMeter {
         let end = |id: &str| {
             let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
             socket.set_nonblocking(true).unwrap();
             let SocketAddr::V4(address) = socket.local_addr().unwrap() else { unreachable!() };
-            End { id: id.into(), address, socket }
+            MeterEndpoint { id: id.into(), address, socket }
         };
-        Meter { ends: vec![end("n1"), end("n2")], nonce: 0, stall: Duration::ZERO }
+        LinkMeter { endpoints: vec![end("n1"), end("n2")], nonce: 0, longest_stall: Duration::ZERO }
     }
 
-    const FLOW: Flow = Flow {
+    const FLOW: ProbeFlow = ProbeFlow {
         n: 50,
         bytes: 100,
         spacing: Duration::from_micros(50),
@@ -246,12 +263,20 @@ mod tests {
 
     #[test]
     fn sees_all_of_a_flow_on_a_healthy_link() {
-        let mut meter = meter();
+        let mut meter = loopback_meter();
         for _ in 0..2 {
-            let seen = meter.measure([Pair::new("n1", "n2"), Pair::new("n2", "n1")], FLOW).unwrap();
+            let seen = meter
+                .measure([DirectedLink::new("n1", "n2"), DirectedLink::new("n2", "n1")], FLOW)
+                .unwrap();
             for seen in seen.values() {
                 assert_eq!(
-                    (seen.sent(), seen.lost(), seen.duplicated(), seen.overtaken(), seen.n_damaged),
+                    (
+                        seen.n_sent(),
+                        seen.n_lost(),
+                        seen.n_duplicated(),
+                        seen.n_reordered(),
+                        seen.n_damaged
+                    ),
                     (50, 0, 0, 0, 0)
                 );
             }
@@ -259,32 +284,32 @@ mod tests {
     }
 
     #[test]
-    fn tells_damage_from_rubbish_of_earlier_flows_and_of_strangers() {
-        let mut meter = meter();
+    fn counts_corruption_but_ignores_earlier_flows_and_other_senders() {
+        let mut meter = loopback_meter();
         meter.nonce = 3;
-        let mut going = [meter.start(Pair::new("n1", "n2")).unwrap()];
-        going[0].seen.sent_ns = vec![0; 2];
-        let good = meter.datagram(&going[0], 1, FLOW);
+        let mut flows = [meter.start_flow(DirectedLink::new("n1", "n2")).unwrap()];
+        flows[0].measurement.sent_ns = vec![0; 2];
+        let good = meter.build_datagram(&flows[0], 1, FLOW);
         let mut bad = good.clone();
         bad[70] ^= 4;
         let mut old = good.clone();
         old[15] = 2;
         let stranger = UdpSocket::bind("127.0.0.1:0").unwrap();
-        stranger.send_to(&good, meter.ends[1].address).unwrap();
+        stranger.send_to(&good, meter.endpoints[1].address).unwrap();
         for datagram in [&good, &bad, &old, &good] {
-            meter.ends[0].socket.send_to(datagram, meter.ends[1].address).unwrap();
+            meter.endpoints[0].socket.send_to(datagram, meter.endpoints[1].address).unwrap();
         }
         let deadline = Instant::now() + Duration::from_secs(10);
-        while going[0].seen.arrivals.len() < 2 && Instant::now() < deadline {
-            meter.receive(&mut going, Instant::now(), deadline, FLOW).unwrap();
+        while flows[0].measurement.arrivals.len() < 2 && Instant::now() < deadline {
+            meter.receive(&mut flows, Instant::now(), deadline, FLOW).unwrap();
         }
-        let seen = &going[0].seen;
-        assert_eq!((seen.arrivals.len(), seen.duplicated(), seen.n_damaged), (2, 1, 1));
+        let seen = &flows[0].measurement;
+        assert_eq!((seen.arrivals.len(), seen.n_duplicated(), seen.n_damaged), (2, 1, 1));
     }
 
     #[test]
-    fn names_an_end_that_is_not_there() {
-        let error = meter().measure([Pair::new("n1", "n9")], FLOW).unwrap_err();
+    fn reports_an_unknown_endpoint() {
+        let error = loopback_meter().measure([DirectedLink::new("n1", "n9")], FLOW).unwrap_err();
         assert_eq!(error.to_string(), "unknown network endpoint `n9`");
     }
 }

@@ -6,17 +6,25 @@
 //! - [`ResetProbe`]: a TCP connection that detects resets
 //! - `ports`: UDP probes of blocked ports
 
-mod at_once;
 mod bound;
 mod connections;
+mod expected;
+mod measurement;
 mod meter;
+mod parallel;
 mod ports;
-mod proof;
-mod seen;
-mod wanted;
+mod prober;
 
-pub use bound::Bound;
-pub use connections::{Connection, Opening};
-pub use meter::{Flow, Meter};
-pub use proof::{EffectReport, LinkProber, Prepared, Turn};
-pub use seen::{Arrival, Seen};
+pub use bound::MeasurementBound;
+pub use connections::{ConnectOutcome, ResetProbe};
+pub use measurement::{DatagramArrival, FlowMeasurement};
+pub use meter::{LinkMeter, ProbeFlow};
+pub use prober::{EffectReport, LinkProber, PreparedConnections, QualityChange};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ConnectOutcome as Opening, DatagramArrival as Arrival, FlowMeasurement as Seen,
+    LinkMeter as Meter, MeasurementBound as Bound, PreparedConnections as Prepared,
+    ProbeFlow as Flow, QualityChange as Turn, ResetProbe as Connection,
+};

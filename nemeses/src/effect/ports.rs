@@ -4,8 +4,8 @@
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use crate::link::Pair;
-use crate::{Error, Result, Target, netns};
+use crate::link_quality::DirectedLink;
+use crate::{Error, Result, TargetNode, netns};
 
 /// Number of datagrams to send, in case the link loses some.
 const TRIES: usize = 20;
@@ -15,18 +15,18 @@ const TRIES: usize = 20;
 ///
 /// # Errors
 /// If a namespace cannot be entered, or a socket on an ephemeral port cannot be opened.
-pub(super) fn passes(
-    from: &Target,
-    to: &Target,
+pub(super) fn is_port_reachable(
+    from: &TargetNode,
+    to: &TargetNode,
     port: u16,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Option<bool>> {
-    let pair = Pair::new(&from.id, &to.id);
-    let bind = |at: &Target, port: u16| -> Result<std::io::Result<UdpSocket>> {
+    let pair = DirectedLink::new(&from.id, &to.id);
+    let bind = |at: &TargetNode, port: u16| -> Result<std::io::Result<UdpSocket>> {
         let address: Ipv4Addr = at.address;
         netns::in_namespace(netns::open(&at.namespace)?, || UdpSocket::bind((address, port)))
     };
-    let any = |at: &Target| {
+    let any = |at: &TargetNode| {
         bind(at, 0)?.map_err(Error::system(format!("open a socket to probe link {pair}")))
     };
     let (sender, receiver) = match (bind(to, port)?, bind(from, port)?) {
@@ -36,7 +36,7 @@ pub(super) fn passes(
     };
     let fail = || format!("probe port {port} of link {pair}");
     let address = receiver.local_addr().map_err(Error::system(fail()))?;
-    let wait = (patience / TRIES as u32).max(Duration::from_millis(1));
+    let wait = (timeout / TRIES as u32).max(Duration::from_millis(1));
     receiver.set_read_timeout(Some(wait)).map_err(Error::system(fail()))?;
     for _ in 0..TRIES {
         // A failed send counts as a lost datagram.

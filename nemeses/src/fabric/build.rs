@@ -17,9 +17,9 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, OwnedFd};
 
-use super::Leaf;
-use crate::link::{CLIENTS, Pair};
-use crate::netlink::Netlink;
+use super::LeafRouter;
+use crate::link_quality::{CLIENTS, DirectedLink};
+use crate::netlink::NetlinkSocket;
 use crate::ordered::Gather;
 use crate::topology::Topology;
 use crate::topology::subnets::{AddressPlan, Cidr};
@@ -27,7 +27,7 @@ use crate::{Error, Result, netns};
 
 /// An endpoint attached to a leaf router: a node, or the clients.
 #[derive(Debug)]
-pub struct FabricEnd {
+pub struct FabricEndpoint {
     /// ID of the node, or `clients`.
     pub id: String,
     /// The endpoint's IP address.
@@ -40,20 +40,20 @@ pub struct FabricEnd {
 
 /// The namespaces and addresses of a newly built leaf–spine network.
 #[derive(Debug)]
-pub struct Built {
+pub struct FabricLayout {
     /// The leaf routers in rack order, followed by the border router.
-    pub leaves: Vec<Leaf>,
+    pub leaves: Vec<LeafRouter>,
     /// The namespaces of the spine routers, in order.
     pub spines: Vec<OwnedFd>,
     /// The nodes in rack order, followed by the clients.
-    pub ends: Vec<FabricEnd>,
+    pub ends: Vec<FabricEndpoint>,
     /// The address reserved for a load balancer at the border router.
     pub balancer: Ipv4Addr,
 }
 
 /// IPv4 sysctls for every router. Reverse path filtering would drop replies that return through
 /// another spine, and ICMP redirects would let nodes bypass the planned routes.
-const SETTINGS: [(&str, &str); 4] = [
+const ROUTER_SYSCTLS: [(&str, &str); 4] = [
     ("conf/all/rp_filter", "0"),
     ("conf/default/rp_filter", "0"),
     ("conf/all/send_redirects", "0"),
@@ -65,11 +65,11 @@ const SETTINGS: [(&str, &str); 4] = [
 /// # Errors
 /// If `/proc/sys` is not writable.
 pub fn make_router() -> Result<()> {
-    for (name, value) in SETTINGS {
+    for (name, value) in ROUTER_SYSCTLS {
         let path = format!("/proc/sys/net/ipv4/{name}");
         std::fs::write(&path, value).map_err(Error::system(format!("write {value} to {path}")))?;
     }
-    let mut netlink = Netlink::open()?;
+    let mut netlink = NetlinkSocket::open()?;
     let loopback = netlink.index("lo")?;
     netlink.set_link(loopback, true)
 }
@@ -79,8 +79,8 @@ pub fn make_router() -> Result<()> {
 ///
 /// # Errors
 /// If the address space is too small, or the kernel rejects a request.
-pub fn build(topology: &Topology) -> Result<Built> {
-    let plan = AddressPlan::carve(topology).map_err(Error::Unusable)?;
+pub fn build(topology: &Topology) -> Result<FabricLayout> {
+    let plan = AddressPlan::allocate(topology).map_err(Error::Unusable)?;
     let router = || -> Result<OwnedFd> {
         let namespace = netns::new_namespace()?;
         netns::in_namespace(&namespace, make_router)??;
@@ -88,70 +88,73 @@ pub fn build(topology: &Topology) -> Result<Built> {
     };
     make_router()?;
     let spines = (0..topology.spines).map(|_| router()).collect::<Result<Vec<_>>>()?;
-    let mut built = Built { leaves: Vec::new(), spines, ends: Vec::new(), balancer: plan.balancer };
+    let mut layout =
+        FabricLayout { leaves: Vec::new(), spines, ends: Vec::new(), balancer: plan.balancer };
     let clients = [CLIENTS.to_owned()];
     let racks = topology.racks.iter().map(|rack| rack.nodes.as_slice());
-    for (place, nodes) in racks.chain([clients.as_slice()]).enumerate() {
+    for (leaf_index, nodes) in racks.chain([clients.as_slice()]).enumerate() {
         let namespace =
-            if place == topology.racks.len() { netns::own_namespace()? } else { router()? };
-        let maker = LeafMaker {
+            if leaf_index == topology.racks.len() { netns::own_namespace()? } else { router()? };
+        let builder = LeafBuilder {
             topology,
             plan: &plan,
-            place,
-            subnet: plan.racks.get(place).copied().unwrap_or(plan.border),
+            leaf_index,
+            subnet: plan.racks.get(leaf_index).copied().unwrap_or(plan.border),
             nodes,
         };
-        built.ends.extend(netns::in_namespace(&namespace, || maker.make(&built.spines))??);
-        built.leaves.push(Leaf { namespace, ends: nodes.iter().cloned().gather::<BTreeSet<_>>() });
+        layout.ends.extend(netns::in_namespace(&namespace, || builder.build(&layout.spines))??);
+        layout
+            .leaves
+            .push(LeafRouter { namespace, ends: nodes.iter().cloned().gather::<BTreeSet<_>>() });
     }
-    Ok(built)
+    Ok(layout)
 }
 
 /// Configures one leaf router. All methods must run in the leaf's network namespace.
-struct LeafMaker<'a> {
+struct LeafBuilder<'a> {
     topology: &'a Topology,
     plan: &'a AddressPlan,
-    place: usize,
+    leaf_index: usize,
     subnet: Cidr,
     nodes: &'a [String],
 }
 
-impl LeafMaker<'_> {
-    fn make(&self, spines: &[OwnedFd]) -> Result<Vec<FabricEnd>> {
-        let mut netlink = Netlink::open()?;
-        let ends = self
+impl LeafBuilder<'_> {
+    fn build(&self, spines: &[OwnedFd]) -> Result<Vec<FabricEndpoint>> {
+        let mut netlink = NetlinkSocket::open()?;
+        let endpoints = self
             .nodes
             .iter()
-            .map(|node| self.link_end(&mut netlink, node))
+            .map(|node| self.attach_endpoint(&mut netlink, node))
             .collect::<Result<Vec<_>>>()?;
-        let uplinks = self.link_spines(&mut netlink, spines)?;
-        self.route(&mut netlink, &uplinks)?;
-        Ok(ends)
+        let uplinks = self.connect_spines(&mut netlink, spines)?;
+        self.add_remote_routes(&mut netlink, &uplinks)?;
+        Ok(endpoints)
     }
 
     /// Creates the namespace of a node or the clients and connects it to this leaf.
-    fn link_end(&self, netlink: &mut Netlink, id: &str) -> Result<FabricEnd> {
+    fn attach_endpoint(&self, netlink: &mut NetlinkSocket, id: &str) -> Result<FabricEndpoint> {
         let (address, gateway) = (self.plan.ends[id], self.subnet.gateway());
         let (namespace, interface) = (netns::new_namespace()?, format!("v-{id}"));
-        netlink.add_arm(&interface, &namespace, address, gateway)?;
-        Ok(FabricEnd { id: id.to_owned(), address, namespace, interface })
+        netlink.attach_namespace(&interface, &namespace, address, gateway)?;
+        Ok(FabricEndpoint { id: id.to_owned(), address, namespace, interface })
     }
 
     /// Connects this leaf to each spine and adds the spine's route to the leaf's subnet. Returns
     /// the interface indices of the uplinks.
-    fn link_spines(&self, netlink: &mut Netlink, spines: &[OwnedFd]) -> Result<Vec<u32>> {
+    fn connect_spines(&self, netlink: &mut NetlinkSocket, spines: &[OwnedFd]) -> Result<Vec<u32>> {
         let (gateway, mut uplinks) = (self.subnet.gateway(), Vec::new());
         for (number, (namespace, spine)) in (1..).zip(spines.iter().zip(&self.plan.spines)) {
-            let (up, down) = (format!("up{number}"), format!("down{}", self.place + 1));
+            let (up, down) = (format!("up{number}"), format!("down{}", self.leaf_index + 1));
             netlink.add_veth(&up, &down, namespace.as_fd())?;
             let index = netlink.index(&up)?;
             netlink.add_address(index, gateway, 32)?;
             netns::in_namespace(namespace, || -> Result<()> {
-                let mut netlink = Netlink::open()?;
+                let mut netlink = NetlinkSocket::open()?;
                 let index = netlink.index(&down)?;
                 netlink.set_link(index, true)?;
                 netlink.add_address(index, *spine, 32)?;
-                netlink.add_route((self.subnet.network(), self.subnet.bits()), gateway, index)
+                netlink.add_route((self.subnet.network(), self.subnet.prefix_len()), gateway, index)
             })??;
             uplinks.push(index);
         }
@@ -160,10 +163,10 @@ impl LeafMaker<'_> {
 
     /// Adds a route to each endpoint on another leaf. All local endpoints share these routes, so
     /// the first one determines the spine.
-    fn route(&self, netlink: &mut Netlink, uplinks: &[u32]) -> Result<()> {
-        let Some(here) = self.nodes.first() else { return Ok(()) };
+    fn add_remote_routes(&self, netlink: &mut NetlinkSocket, uplinks: &[u32]) -> Result<()> {
+        let Some(local) = self.nodes.first() else { return Ok(()) };
         for (id, address) in &self.plan.ends {
-            let Some(spine) = self.topology.spine_of(&Pair::new(here, id)) else {
+            let Some(spine) = self.topology.spine_of(&DirectedLink::new(local, id)) else {
                 continue;
             };
             let spine = spine as usize;

@@ -18,16 +18,16 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use crate::link::{CLIENTS, Pair, Quality};
-use crate::links::{AddressCuts, Applied, BackEnd, Links, Shaping};
+use crate::link_control::{AddressCuts, AppliedLinks, BackEnd, LinkController, Shaping};
+use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 use crate::network::{Network, NetworkKind};
 use crate::{Error, Result};
 
-pub use self::build::{Built, FabricEnd, build, make_router};
+pub use self::build::{FabricEndpoint, FabricLayout, build, make_router};
 
 /// A leaf router, as passed to [`Fabric::open`].
 #[derive(Debug)]
-pub struct Leaf {
+pub struct LeafRouter {
     /// The router's network namespace.
     pub namespace: OwnedFd,
     /// IDs of the endpoints attached to this router.
@@ -37,7 +37,7 @@ pub struct Leaf {
 /// A leaf–spine network of kernel routers whose links can be cut.
 #[derive(Debug)]
 pub struct Fabric {
-    leaves: Vec<(Links, BTreeSet<String>)>,
+    leaves: Vec<(LinkController, BTreeSet<String>)>,
     addresses: BTreeMap<String, Ipv4Addr>,
     /// Source address of client traffic forwarded by the load balancer, if there is one.
     balancer: Option<Ipv4Addr>,
@@ -52,22 +52,25 @@ impl Fabric {
     /// # Errors
     /// If no back end works.
     pub fn open(
-        leaves: Vec<Leaf>,
+        leaves: Vec<LeafRouter>,
         addresses: BTreeMap<String, Ipv4Addr>,
-        folders: &[PathBuf],
+        program_dirs: &[PathBuf],
     ) -> Result<Fabric> {
-        let n_ends =
+        let n_endpoints =
             u8::try_from(addresses.len()).map_err(|_| Error::Unusable("too many nodes".into()))?;
         let mut leaves = leaves.into_iter();
         let first = leaves.next().ok_or_else(|| {
             Error::Unusable("a leaf-spine network needs at least one leaf router".into())
         })?;
-        let links = Links::open_for(n_ends, &first.namespace, None, folders)?;
+        let links = LinkController::open_for(n_endpoints, &first.namespace, None, program_dirs)?;
         let choice = Some(links.back_end());
-        let rest: Vec<Leaf> = leaves.collect();
+        let rest: Vec<LeafRouter> = leaves.collect();
         // Opening a leaf spawns programs, so open the remaining leaves in parallel.
-        let open = |leaf: &Leaf| Links::open_for(n_ends, &leaf.namespace, choice, folders);
-        let others = at_once(&rest, open).into_iter().collect::<Result<Vec<Links>>>()?;
+        let open = |leaf: &LeafRouter| {
+            LinkController::open_for(n_endpoints, &leaf.namespace, choice, program_dirs)
+        };
+        let others =
+            parallel_map(&rest, open).into_iter().collect::<Result<Vec<LinkController>>>()?;
         let ends = rest.into_iter().map(|leaf| leaf.ends);
         let leaves: Vec<_> =
             std::iter::once((links, first.ends)).chain(others.into_iter().zip(ends)).collect();
@@ -97,7 +100,10 @@ impl Fabric {
     }
 
     /// Groups the cut links by the leaf router of their destination.
-    fn by_leaf(&self, links: &BTreeMap<Pair, Quality>) -> Result<Vec<AddressCuts>> {
+    fn cuts_by_leaf(
+        &self,
+        links: &BTreeMap<DirectedLink, LinkQuality>,
+    ) -> Result<Vec<AddressCuts>> {
         let mut cuts = vec![AddressCuts::new(); self.leaves.len()];
         for pair in links.iter().filter(|(_, quality)| quality.cut).map(|(pair, _)| pair) {
             let leaf = self.leaves.iter().position(|(_, ends)| ends.contains(&pair.to));
@@ -112,14 +118,14 @@ impl Fabric {
     }
 
     /// Applies the cuts to all leaves in parallel and returns each leaf's result.
-    fn apply_all(&self, cuts: &[AddressCuts]) -> Vec<Result<Applied>> {
-        at_once(self.leaves.iter().zip(cuts), |((links, _), cuts)| links.apply(cuts))
+    fn apply_all(&self, cuts: &[AddressCuts]) -> Vec<Result<AppliedLinks>> {
+        parallel_map(self.leaves.iter().zip(cuts), |((links, _), cuts)| links.apply(cuts))
     }
 }
 
 /// Applies `work` to each item on its own thread and returns the results in input order. Panics are
 /// propagated.
-fn at_once<T: Send, R: Send>(
+fn parallel_map<T: Send, R: Send>(
     items: impl IntoIterator<Item = T>,
     work: impl Fn(T) -> R + Sync,
 ) -> Vec<R> {
@@ -147,7 +153,7 @@ impl Network for Fabric {
         None
     }
 
-    fn refuses(&self, pair: &Pair, quality: &Quality) -> Option<String> {
+    fn refuses(&self, pair: &DirectedLink, quality: &LinkQuality) -> Option<String> {
         let is_cut = quality.is_healthy() || quality.is_plain_cut();
         (!is_cut).then(|| {
             format!(
@@ -156,12 +162,12 @@ impl Network for Fabric {
         })
     }
 
-    fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Applied> {
+    fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<AppliedLinks> {
         if let Some(why) = links.iter().find_map(|(pair, quality)| self.refuses(pair, quality)) {
             return Err(Error::Unusable(why));
         }
         let began = Instant::now();
-        let cuts = self.by_leaf(links)?;
+        let cuts = self.cuts_by_leaf(links)?;
         let mut applied = self.applied.lock().expect("no holder of this lock panics");
         if let Some(error) = self.apply_all(&cuts).into_iter().find_map(Result::err) {
             // A failed rollback can be ignored here: the next change or its probe reveals it.
@@ -170,7 +176,7 @@ impl Network for Fabric {
         }
         let n_cuts = links.values().filter(|quality| quality.cut).count();
         *applied = cuts;
-        Ok(Applied {
+        Ok(AppliedLinks {
             back_end: self.back_end(),
             shaping: None,
             n_cuts,
@@ -181,7 +187,7 @@ impl Network for Fabric {
         })
     }
 
-    fn dropped(&self) -> Result<Option<BTreeMap<Pair, u64>>> {
+    fn dropped(&self) -> Result<Option<BTreeMap<DirectedLink, u64>>> {
         if self.back_end() == BackEnd::PolicyRules {
             return Ok(None);
         }
@@ -192,11 +198,11 @@ impl Network for Fabric {
             let address = balanced(address).unwrap_or(address);
             self.addresses.iter().find(|(_, known)| **known == address).map(|(id, _)| id)
         };
-        let mut dropped: BTreeMap<Pair, u64> = BTreeMap::new();
+        let mut dropped: BTreeMap<DirectedLink, u64> = BTreeMap::new();
         for (links, _) in &self.leaves {
-            for ((from, to), packets) in links.standing()? {
+            for ((from, to), packets) in links.installed_cuts()? {
                 if let (Some(from), Some(to), Some(packets)) = (name(from), name(to), packets) {
-                    *dropped.entry(Pair::new(from, to)).or_default() += packets;
+                    *dropped.entry(DirectedLink::new(from, to)).or_default() += packets;
                 }
             }
         }
@@ -207,3 +213,7 @@ impl Network for Fabric {
         true
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{FabricEndpoint as FabricEnd, FabricLayout as Built, LeafRouter as Leaf};

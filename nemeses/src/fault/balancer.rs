@@ -4,11 +4,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Family, Scene, hits_no_target};
-use super::{Fault, FaultInfo, Mechanism, Resolved};
-use crate::balancer::BalancerTrouble;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use super::behaviour::{FaultBehaviour, FaultContext, hits_no_target};
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
+use crate::balancer::BalancerFaultState;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const LB_FLUSH: FaultInfo = FaultInfo {
     name: "lb-flush",
@@ -16,8 +16,8 @@ pub(super) const LB_FLUSH: FaultInfo = FaultInfo {
          at its next packet",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Balancer,
-    draw: |_| Fault::LbFlush(LbFlush {}),
+    mechanism: FaultMechanism::Balancer,
+    draw: |_| Fault::LbFlush(LbFlushFault {}),
 };
 
 pub(super) const LB_PORTS: FaultInfo = FaultInfo {
@@ -26,30 +26,36 @@ pub(super) const LB_PORTS: FaultInfo = FaultInfo {
         open connections continue to work",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Balancer,
-    draw: |_| Fault::LbPorts(LbPorts {}),
+    mechanism: FaultMechanism::Balancer,
+    draw: |_| Fault::LbPorts(LbPortsFault {}),
 };
 
 /// Flushes the load balancer's conntrack table once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LbFlush {}
+#[schemars(rename = "LbFlush")]
+pub struct LbFlushFault {}
 
 /// Exhausts the load balancer's ports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LbPorts {}
+#[schemars(rename = "LbPorts")]
+pub struct LbPortsFault {}
 
-fn resolved(balancer: BalancerTrouble) -> Resolved {
-    Resolved { nodes: Vec::new(), key: None, state: State { balancer, ..State::default() } }
+fn resolve_balancer_fault(balancer: BalancerFaultState) -> ResolvedFault {
+    ResolvedFault {
+        nodes: Vec::new(),
+        key: None,
+        state: DesiredState { balancer, ..DesiredState::default() },
+    }
 }
 
 /// Skips the fault if clients can reach no node, because it is verified with connections through
 /// the balancer.
-fn unless_all_are_cut_off(scene: &Scene<'_>) -> Result<(), Skipped> {
-    match scene.now.is_reached_by_clients(scene.nodes) {
+fn require_reachable_node(context: &FaultContext<'_>) -> Result<(), SkipReason> {
+    match context.now.is_reached_by_clients(context.nodes) {
         true => Ok(()),
-        false => Err(Skipped(
+        false => Err(SkipReason(
             "other faults have cut all nodes off from the clients, so this fault cannot be \
              verified"
                 .into(),
@@ -57,72 +63,86 @@ fn unless_all_are_cut_off(scene: &Scene<'_>) -> Result<(), Skipped> {
     }
 }
 
-impl Family for LbFlush {
+impl FaultBehaviour for LbFlushFault {
     fn info(&self) -> &'static FaultInfo {
         &LB_FLUSH
     }
 
     hits_no_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        unless_all_are_cut_off(scene)?;
-        if scene.now.balancer.no_ports {
-            return Err(Skipped(
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        require_reachable_node(context)?;
+        if context.now.balancer.no_ports {
+            return Err(SkipReason(
                 "another fault has exhausted the load balancer's ports, so this fault cannot be \
                  verified"
                     .into(),
             ));
         }
-        Ok(resolved(BalancerTrouble { flushes: 1, ..BalancerTrouble::default() }))
+        Ok(resolve_balancer_fault(BalancerFaultState {
+            flushes: 1,
+            ..BalancerFaultState::default()
+        }))
     }
 }
 
-impl Family for LbPorts {
+impl FaultBehaviour for LbPortsFault {
     fn info(&self) -> &'static FaultInfo {
         &LB_PORTS
     }
 
     hits_no_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        unless_all_are_cut_off(scene)?;
-        if scene.now.balancer.no_ports {
-            return Err(Skipped(
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        require_reachable_node(context)?;
+        if context.now.balancer.no_ports {
+            return Err(SkipReason(
                 "another fault has already exhausted the load balancer's ports".into(),
             ));
         }
-        Ok(resolved(BalancerTrouble { no_ports: true, ..BalancerTrouble::default() }))
+        Ok(resolve_balancer_fault(BalancerFaultState {
+            no_ports: true,
+            ..BalancerFaultState::default()
+        }))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{LbFlushFault as LbFlush, LbPortsFault as LbPorts};
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::link::{CLIENTS, Pair, Quality};
-    use crate::target::Roles;
+    use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
+    use crate::target::ObservedRoles;
 
-    fn resolve(fault: &dyn Family, links: &[Pair]) -> Result<Resolved, Skipped> {
+    fn resolve(
+        fault: &dyn FaultBehaviour,
+        links: &[DirectedLink],
+    ) -> Result<ResolvedFault, SkipReason> {
         let nodes = ["n1", "n2"].map(String::from);
-        let links = links.iter().map(|pair| (pair.clone(), Quality::cut()));
-        let now = State { links: BTreeMap::from_iter(links), ..State::default() };
-        fault.resolve(&Scene {
+        let links = links.iter().map(|pair| (pair.clone(), LinkQuality::cut()));
+        let now = DesiredState { links: BTreeMap::from_iter(links), ..DesiredState::default() };
+        fault.resolve(&FaultContext {
             nodes: &nodes,
             spares: &[],
             topology: None,
             now: &now,
-            roles: &Roles::default(),
+            roles: &ObservedRoles::default(),
         })
     }
 
     #[test]
-    fn is_skipped_where_no_node_can_be_had_and_one_is_enough() {
-        let (to_first, from_second) = (Pair::new(CLIENTS, "n1"), Pair::new("n2", CLIENTS));
-        for fault in [&LbFlush {} as &dyn Family, &LbPorts {}] {
+    fn is_skipped_only_if_clients_reach_no_node() {
+        let (to_first, from_second) =
+            (DirectedLink::new(CLIENTS, "n1"), DirectedLink::new("n2", CLIENTS));
+        for fault in [&LbFlushFault {} as &dyn FaultBehaviour, &LbPortsFault {}] {
             assert!(resolve(fault, &[]).is_ok());
             assert!(resolve(fault, std::slice::from_ref(&to_first)).is_ok());
-            assert!(resolve(fault, &[to_first.clone(), Pair::new("n1", "n2")]).is_ok());
+            assert!(resolve(fault, &[to_first.clone(), DirectedLink::new("n1", "n2")]).is_ok());
             assert_eq!(
                 resolve(fault, &[to_first.clone(), from_second.clone()]).unwrap_err().to_string(),
                 "other faults have cut all nodes off from the clients, so this fault cannot be \

@@ -3,13 +3,13 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Family, Scene, hits_target};
-use super::settle::unless_down_or_paused;
-use super::{Fault, FaultInfo, Mechanism, Resolved};
+use super::behaviour::{FaultBehaviour, FaultContext, hits_target};
+use super::resolve::exclude_down_or_paused;
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const CERTIFICATES: FaultInfo = FaultInfo {
     name: "certificates",
@@ -17,33 +17,39 @@ pub(super) const CERTIFICATES: FaultInfo = FaultInfo {
          one",
     needs: &[Capability::Certificates, Capability::Kill, Capability::Restart],
     nodes_min: 1,
-    mechanism: Mechanism::Certificates,
-    draw: |dice| Fault::Certificates(Certificates { target: dice.target() }),
+    mechanism: FaultMechanism::Certificates,
+    draw: |dice| Fault::Certificates(CertificatesFault { target: dice.random_target() }),
 };
 
 /// Restarts a node with an expired TLS certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Certificates {
+#[schemars(rename = "Certificates")]
+pub struct CertificatesFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
 
-impl Family for Certificates {
+impl FaultBehaviour for CertificatesFault {
     fn info(&self) -> &'static FaultInfo {
         &CERTIFICATES
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let has_expired = |node: &str| scene.now.expired.contains(node);
-        let unfit = |node: &str| {
-            unless_down_or_paused(scene.now)(node)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let has_expired = |node: &str| context.now.expired.contains(node);
+        let ineligible = |node: &str| {
+            exclude_down_or_paused(context.now)(node)
                 .or_else(|| has_expired(node).then_some("already using an expired certificate"))
         };
-        let nodes = self.target.settle(scene, unfit)?;
-        let state = State { expired: nodes.iter().cloned().gather(), ..State::default() };
-        Ok(Resolved { nodes, key: self.target.key(scene.roles), state })
+        let nodes = self.target.resolve(context, ineligible)?;
+        let state =
+            DesiredState { expired: nodes.iter().cloned().gather(), ..DesiredState::default() };
+        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::CertificatesFault as Certificates;

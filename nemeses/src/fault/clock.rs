@@ -3,14 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::dice::Dice;
-use super::family::{Family, Scene, hits_target};
-use super::settle::unless_down;
-use super::{Fault, FaultInfo, Mechanism, Resolved};
-use crate::clock::{Skew, Strobe};
+use super::behaviour::{FaultBehaviour, FaultContext, hits_target};
+use super::resolve::exclude_down;
+use super::rng::FaultRng;
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
+use crate::clock::{ClockSkew, Strobe};
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const CLOCK: FaultInfo = FaultInfo {
     name: "clock",
@@ -18,8 +18,10 @@ pub(super) const CLOCK: FaultInfo = FaultInfo {
          affected); healing resets the clock",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Clocks,
-    draw: |dice| Fault::Clock(Clock { target: dice.target(), shape: draw_shape(dice) }),
+    mechanism: FaultMechanism::Clocks,
+    draw: |dice| {
+        Fault::Clock(ClockFault { target: dice.random_target(), shape: generate_shape(dice) })
+    },
 };
 
 /// Clock jumps in ms, from a bad skew within one rack up to a wrong time zone.
@@ -35,7 +37,8 @@ const PERIODS_MS: [u32; 3] = [200, 50, 5];
 /// Changes a node's wall clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Clock {
+#[schemars(rename = "Clock")]
+pub struct ClockFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// How the clock is changed.
@@ -65,55 +68,59 @@ pub enum ClockShape {
 impl ClockShape {
     /// Returns the clock skew that implements this shape.
     #[must_use]
-    pub fn skew(&self) -> Skew {
-        let right = Skew::default();
+    pub fn skew(&self) -> ClockSkew {
+        let none = ClockSkew::default();
         match *self {
-            ClockShape::Jump { offset_ms } => Skew { offset_ms, ..right },
-            ClockShape::Drift { ppm } => Skew { drift_ppm: ppm, ..right },
-            ClockShape::Strobe(strobe) => Skew { strobe: Some(strobe), ..right },
-            ClockShape::Freeze => Skew { frozen: true, ..right },
+            ClockShape::Jump { offset_ms } => ClockSkew { offset_ms, ..none },
+            ClockShape::Drift { ppm } => ClockSkew { drift_ppm: ppm, ..none },
+            ClockShape::Strobe(strobe) => ClockSkew { strobe: Some(strobe), ..none },
+            ClockShape::Freeze => ClockSkew { frozen: true, ..none },
         }
     }
 }
 
 /// Generates a random clock fault. Jumps are the most common in practice (manual changes, a first
 /// NTP sync), so they have probability 2/5.
-fn draw_shape(dice: &mut Dice<'_>) -> ClockShape {
-    let sign = if dice.card(2) == 0 { 1 } else { -1 };
-    match dice.card(5) {
-        0 => ClockShape::Drift { ppm: sign * by_intensity(dice, &DRIFTS_PPM) },
+fn generate_shape(rng: &mut FaultRng<'_>) -> ClockShape {
+    let sign = if rng.random_below(2) == 0 { 1 } else { -1 };
+    match rng.random_below(5) {
+        0 => ClockShape::Drift { ppm: sign * pick_by_intensity(rng, &DRIFTS_PPM) },
         1 => ClockShape::Strobe(Strobe {
-            offset_ms: sign * by_intensity(dice, &STROBES_MS),
-            period_ms: by_intensity(dice, &PERIODS_MS),
+            offset_ms: sign * pick_by_intensity(rng, &STROBES_MS),
+            period_ms: pick_by_intensity(rng, &PERIODS_MS),
         }),
         2 => ClockShape::Freeze,
-        _ => ClockShape::Jump { offset_ms: sign * by_intensity(dice, &JUMPS_MS) },
+        _ => ClockShape::Jump { offset_ms: sign * pick_by_intensity(rng, &JUMPS_MS) },
     }
 }
 
 /// Picks one of `values`, which are ordered from mildest to harshest, by the configured intensity.
-fn by_intensity<T: Copy>(dice: &mut Dice<'_>, figures: &[T]) -> T {
-    let last = u32::try_from(figures.len() - 1).expect("a few figures");
-    figures[dice.between(0, last) as usize]
+fn pick_by_intensity<T: Copy>(rng: &mut FaultRng<'_>, values: &[T]) -> T {
+    let last = u32::try_from(values.len() - 1).expect("a few figures");
+    values[rng.between(0, last) as usize]
 }
 
-impl Family for Clock {
+impl FaultBehaviour for ClockFault {
     fn info(&self) -> &'static FaultInfo {
         &CLOCK
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         self.shape.skew().validate()
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let nodes = self.target.settle(scene, unless_down(scene.now))?;
-        let state = State {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let nodes = self.target.resolve(context, exclude_down(context.now))?;
+        let state = DesiredState {
             clocks: nodes.iter().map(|node| (node.clone(), self.shape.skew())).gather(),
-            ..State::default()
+            ..DesiredState::default()
         };
-        Ok(Resolved { nodes, key: self.target.key(scene.roles), state })
+        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::ClockFault as Clock;

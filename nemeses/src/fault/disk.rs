@@ -12,54 +12,57 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Family, Scene, hits_no_target, hits_target};
-use super::settle::{check_names, unless_down};
-use super::{Asks, Fault, FaultInfo, Mechanism, Resolved};
+use super::behaviour::{FaultBehaviour, FaultContext, hits_no_target, hits_target};
+use super::resolve::{check_node_names, exclude_down};
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault, RoleQuery};
 use crate::capability::Capability;
 use crate::compose::Compose;
-use crate::disk::{Operation, SyncTrouble, Trouble};
+use crate::disk::{DiskFaultState, DiskOperation, SyncFault};
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
-const LIFE: &[Capability] = &[Capability::Kill, Capability::Restart];
+const KILL_AND_RESTART: &[Capability] = &[Capability::Kill, Capability::Restart];
 
 pub(super) const FSYNC: FaultInfo = FaultInfo {
     name: "fsync",
     about: "make a node's first fsync after a write fail and discard the unsynced data, so that a \
          retried fsync succeeds without that data; healing restarts the node if it has exited",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::Fsync(Fsync { target: dice.target() }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| Fault::Fsync(FsyncFault { target: dice.random_target() }),
 };
 
 pub(super) const EIO: FaultInfo = FaultInfo {
     name: "eio",
     about: "make a node's reads, writes, fsyncs or directory updates fail with EIO; healing restarts \
          the node if it has exited",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
+    mechanism: FaultMechanism::Disks,
     draw: |dice| {
-        const MOST: &[&[Operation]] = &[
-            &[Operation::Write],
-            &[Operation::Sync],
-            &[Operation::Write, Operation::Sync, Operation::Names],
-            &[Operation::Read, Operation::Write, Operation::Sync, Operation::Names],
+        const OPERATION_SETS: &[&[DiskOperation]] = &[
+            &[DiskOperation::Write],
+            &[DiskOperation::Sync],
+            &[DiskOperation::Write, DiskOperation::Sync, DiskOperation::Names],
+            &[DiskOperation::Read, DiskOperation::Write, DiskOperation::Sync, DiskOperation::Names],
         ];
-        let operations = dice.one_of(MOST).unwrap_or(&[Operation::Write]);
-        Fault::Eio(Eio { target: dice.target(), operations: operations.iter().copied().gather() })
+        let operations = dice.choose(OPERATION_SETS).unwrap_or(&[DiskOperation::Write]);
+        Fault::Eio(EioFault {
+            target: dice.random_target(),
+            operations: operations.iter().copied().gather(),
+        })
     },
 };
 
 pub(super) const ENOSPC: FaultInfo = FaultInfo {
     name: "enospc",
     about: "make a node's disk writes fail with ENOSPC; healing restarts the node if it has exited",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::Enospc(Enospc { target: dice.target() }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| Fault::Enospc(EnospcFault { target: dice.random_target() }),
 };
 
 pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
@@ -67,10 +70,13 @@ pub(super) const SLOW_DISK: FaultInfo = FaultInfo {
     about: "add latency to every operation on a node's disk",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
+    mechanism: FaultMechanism::Disks,
     // Ranges from a busy disk to one slow enough to cause election timeouts.
     draw: |dice| {
-        Fault::SlowDisk(SlowDisk { target: dice.target(), delay_ms: dice.between(5, 200).into() })
+        Fault::SlowDisk(SlowDiskFault {
+            target: dice.random_target(),
+            delay_ms: dice.between(5, 200).into(),
+        })
     },
 };
 
@@ -78,16 +84,17 @@ pub(super) const LYING_FSYNC: FaultInfo = FaultInfo {
     name: "lying-fsync",
     about: "make fsync report success on all nodes without persisting anything, then cut the power \
          to all nodes",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::LyingFsync(LyingFsync { order: dice.order() }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| Fault::LyingFsync(LyingFsyncFault { order: dice.shuffled_nodes() }),
 };
 
 /// Makes fsyncs fail once, losing the data written before them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Fsync {
+#[schemars(rename = "Fsync")]
+pub struct FsyncFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
@@ -95,17 +102,19 @@ pub struct Fsync {
 /// Makes disk operations fail with `EIO`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Eio {
+#[schemars(rename = "Eio")]
+pub struct EioFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// The operations that fail; at least one.
-    pub operations: BTreeSet<Operation>,
+    pub operations: BTreeSet<DiskOperation>,
 }
 
 /// Makes writes fail with `ENOSPC`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Enospc {
+#[schemars(rename = "Enospc")]
+pub struct EnospcFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
@@ -113,7 +122,8 @@ pub struct Enospc {
 /// Slows a disk down.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SlowDisk {
+#[schemars(rename = "SlowDisk")]
+pub struct SlowDiskFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Latency added to every operation, in milliseconds; at least 1.
@@ -123,7 +133,8 @@ pub struct SlowDisk {
 /// Makes fsyncs report success without persisting anything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LyingFsync {
+#[schemars(rename = "LyingFsync")]
+pub struct LyingFsyncFault {
     /// The target nodes; usually all, because data on a majority survives the loss of one disk.
     #[serde(default)]
     pub order: Vec<String>,
@@ -131,31 +142,32 @@ pub struct LyingFsync {
 
 /// Resolves `target` to running nodes whose disks can take `fault_state` on top of their active
 /// faults.
-fn troubled(
+fn resolve_disk_fault(
     target: &TargetChoice,
-    scene: &Scene<'_>,
-    trouble: Trouble,
-) -> Result<Resolved, Skipped> {
-    let has_trouble =
-        |node: &str| scene.now.disks.get(node).and_then(|now| why_not_also(now, &trouble));
-    let nodes =
-        target.settle(scene, |node| unless_down(scene.now)(node).or_else(|| has_trouble(node)))?;
-    let state = State {
-        disks: nodes.iter().map(|node| (node.clone(), trouble.clone())).gather(),
-        ..State::default()
+    context: &FaultContext<'_>,
+    fault_state: DiskFaultState,
+) -> Result<ResolvedFault, SkipReason> {
+    let conflict = |node: &str| {
+        context.now.disks.get(node).and_then(|active| conflict_reason(active, &fault_state))
     };
-    Ok(Resolved { nodes, key: target.key(scene.roles), state })
+    let nodes = target
+        .resolve(context, |node| exclude_down(context.now)(node).or_else(|| conflict(node)))?;
+    let state = DesiredState {
+        disks: nodes.iter().map(|node| (node.clone(), fault_state.clone())).gather(),
+        ..DesiredState::default()
+    };
+    Ok(ResolvedFault { nodes, key: target.key_roles(context.roles), state })
 }
 
 /// Returns why `added` cannot be combined with the `active` faults of a disk, or `None` if it can.
-fn why_not_also(now: &Trouble, trouble: &Trouble) -> Option<&'static str> {
-    let mut both = now.clone();
-    both.and(trouble);
-    if trouble.may_end_a_node() && now.may_end_a_node() {
+fn conflict_reason(active: &DiskFaultState, added: &DiskFaultState) -> Option<&'static str> {
+    let mut both = active.clone();
+    both.and(added);
+    if added.may_crash_node() && active.may_crash_node() {
         // Two simultaneous errors would hide which one the node hit, and a node that exits on the
         // first never sees the second.
         Some("already affected by a disk error")
-    } else if trouble.may_end_a_node() && now.lies() {
+    } else if added.may_crash_node() && active.ignores_syncs() {
         // A lying fsync ends with a power cut, and verifying that needs successful writes.
         // Corruption needs durable data, and such a disk has no new durable data.
         Some(
@@ -163,64 +175,66 @@ fn why_not_also(now: &Trouble, trouble: &Trouble) -> Option<&'static str> {
              fault",
         )
     } else {
-        (both == *now).then_some("already affected by an equal or more severe disk fault")
+        (both == *active).then_some("already affected by an equal or more severe disk fault")
     }
 }
 
-impl Family for Fsync {
+impl FaultBehaviour for FsyncFault {
     fn info(&self) -> &'static FaultInfo {
         &FSYNC
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble { sync: Some(SyncTrouble::Fails), ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state =
+            DiskFaultState { sync: Some(SyncFault::Fails), ..DiskFaultState::default() };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for Eio {
+impl FaultBehaviour for EioFault {
     fn info(&self) -> &'static FaultInfo {
         &EIO
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         match self.operations.is_empty() {
             true => Err("`operations` is empty".into()),
             false => Ok(()),
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble { broken: self.operations.clone(), ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state =
+            DiskFaultState { broken: self.operations.clone(), ..DiskFaultState::default() };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for Enospc {
+impl FaultBehaviour for EnospcFault {
     fn info(&self) -> &'static FaultInfo {
         &ENOSPC
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble { full: true, ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state = DiskFaultState { full: true, ..DiskFaultState::default() };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for SlowDisk {
+impl FaultBehaviour for SlowDiskFault {
     fn info(&self) -> &'static FaultInfo {
         &SLOW_DISK
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         match self.delay_ms {
             1..=2_000 => Ok(()),
             delay => Err(format!(
@@ -231,13 +245,14 @@ impl Family for SlowDisk {
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble { delay_us: self.delay_ms * 1_000, ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state =
+            DiskFaultState { delay_us: self.delay_ms * 1_000, ..DiskFaultState::default() };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for LyingFsync {
+impl FaultBehaviour for LyingFsyncFault {
     fn info(&self) -> &'static FaultInfo {
         &LYING_FSYNC
     }
@@ -249,40 +264,50 @@ impl Family for LyingFsync {
     }
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
-        check_names(&self.order, nodes)?;
+        check_node_names(&self.order, nodes)?;
         match self.order.is_empty() {
             true => Err("`order` is empty".into()),
             false => Ok(()),
         }
     }
 
-    fn asks(&self) -> Asks {
-        Asks::default()
+    fn role_query(&self) -> RoleQuery {
+        RoleQuery::default()
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let lies = Trouble { sync: Some(SyncTrouble::Lies), ..Trouble::default() };
-        if self.order.iter().all(|node| scene.now.down.contains(node)) {
-            return Err(Skipped("all nodes are down".into()));
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let lies = DiskFaultState { sync: Some(SyncFault::Lies), ..DiskFaultState::default() };
+        if self.order.iter().all(|node| context.now.down.contains(node)) {
+            return Err(SkipReason("all nodes are down".into()));
         }
-        let lies_already = |node: &String| scene.now.disks.get(node).is_some_and(Trouble::lies);
+        let lies_already =
+            |node: &String| context.now.disks.get(node).is_some_and(DiskFaultState::ignores_syncs);
         if self.order.iter().all(lies_already) {
-            return Err(Skipped("this fault is already active on all nodes".into()));
+            return Err(SkipReason("this fault is already active on all nodes".into()));
         }
         // Verifying a lying fsync needs successful writes, which the final power cut then discards.
-        if let Some(node) = scene.disk_of(&self.order, Trouble::may_end_a_node) {
-            return Err(Skipped(format!(
+        if let Some(node) =
+            context.find_node_by_disk_fault(&self.order, DiskFaultState::may_crash_node)
+        {
+            return Err(SkipReason(format!(
                 "another fault makes the disk of {node} fail, so this fault cannot be verified"
             )));
         }
-        let runs = |node: &&String| !scene.now.down.contains(*node);
-        Ok(Resolved {
+        let runs = |node: &&String| !context.now.down.contains(*node);
+        Ok(ResolvedFault {
             nodes: self.order.iter().filter(runs).cloned().collect(),
             key: None,
-            state: State {
+            state: DesiredState {
                 disks: self.order.iter().map(|node| (node.clone(), lies.clone())).gather(),
-                ..State::default()
+                ..DesiredState::default()
             },
         })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    EioFault as Eio, EnospcFault as Enospc, FsyncFault as Fsync, LyingFsyncFault as LyingFsync,
+    SlowDiskFault as SlowDisk,
+};

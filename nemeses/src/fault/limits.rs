@@ -3,14 +3,14 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Family, Scene, hits_target};
-use super::settle::unless_down;
-use super::{Fault, FaultInfo, Mechanism, Resolved};
+use super::behaviour::{FaultBehaviour, FaultContext, hits_target};
+use super::resolve::exclude_down;
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
-use crate::limits::{Controller, Limits};
+use crate::limits::{CgroupController, ResourceLimits};
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const CPU: FaultInfo = FaultInfo {
     name: "cpu",
@@ -18,9 +18,11 @@ pub(super) const CPU: FaultInfo = FaultInfo {
         process for that share",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Limits,
+    mechanism: FaultMechanism::Limits,
     // At 20% the bundled stores slow down; at 1% they miss every deadline.
-    draw: |dice| Fault::Cpu(Cpu { target: dice.target(), percent: dice.between(20, 1) }),
+    draw: |dice| {
+        Fault::Cpu(CpuLimitFault { target: dice.random_target(), percent: dice.between(20, 1) })
+    },
 };
 
 pub(super) const MEMORY: FaultInfo = FaultInfo {
@@ -29,9 +31,12 @@ pub(super) const MEMORY: FaultInfo = FaultInfo {
          restarts it",
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
-    mechanism: Mechanism::Limits,
+    mechanism: FaultMechanism::Limits,
     draw: |dice| {
-        Fault::Memory(Memory { target: dice.target(), spare_kib: dice.between(8 << 10, 1 << 10) })
+        Fault::Memory(MemoryLimitFault {
+            target: dice.random_target(),
+            spare_kib: dice.between(8 << 10, 1 << 10),
+        })
     },
 };
 
@@ -41,17 +46,19 @@ pub(super) const FD: FaultInfo = FaultInfo {
         sockets; existing descriptors stay open",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Limits,
-    draw: |dice| Fault::Fd(Fd { target: dice.target(), spare: dice.between(4, 0) }),
+    mechanism: FaultMechanism::Limits,
+    draw: |dice| {
+        Fault::Fd(FdLimitFault { target: dice.random_target(), spare: dice.between(4, 0) })
+    },
 };
 
 impl FaultInfo {
     /// Returns the cgroup controller that this fault kind needs, if any.
     #[must_use]
-    pub fn controller(&self) -> Option<Controller> {
+    pub fn controller(&self) -> Option<CgroupController> {
         match self.name {
-            name if name == CPU.name => Some(Controller::Cpu),
-            name if name == MEMORY.name => Some(Controller::Memory),
+            name if name == CPU.name => Some(CgroupController::Cpu),
+            name if name == MEMORY.name => Some(CgroupController::Memory),
             _ => None,
         }
     }
@@ -60,7 +67,8 @@ impl FaultInfo {
 /// Limits a node's CPU time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Cpu {
+#[schemars(rename = "Cpu")]
+pub struct CpuLimitFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// The limit, in percent of one CPU; 1 to 100.
@@ -70,7 +78,8 @@ pub struct Cpu {
 /// Lowers a node's memory limit until the kernel kills the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Memory {
+#[schemars(rename = "Memory")]
+pub struct MemoryLimitFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Memory that the node may allocate beyond its current usage, in KiB.
@@ -80,7 +89,8 @@ pub struct Memory {
 /// Limits a node's file descriptors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Fd {
+#[schemars(rename = "Fd")]
+pub struct FdLimitFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Number of additional descriptors that each of the node's processes may open.
@@ -89,60 +99,62 @@ pub struct Fd {
 
 /// Maximum number of spare descriptors. A larger value is no effective limit, and this one stays
 /// well below the kernel's default `fs.nr_open` of about a million.
-const SPARE_MAX: u32 = 100_000;
+const SPARE_DESCRIPTORS_MAX: u32 = 100_000;
 
-fn limited(
+fn resolve_limits(
     nodes: Vec<String>,
     target: &TargetChoice,
-    scene: &Scene<'_>,
-    limits: &Limits,
-) -> Resolved {
-    let state = State {
+    context: &FaultContext<'_>,
+    limits: &ResourceLimits,
+) -> ResolvedFault {
+    let state = DesiredState {
         limits: nodes.iter().map(|node| (node.clone(), limits.clone())).gather(),
-        ..State::default()
+        ..DesiredState::default()
     };
-    Resolved { nodes, key: target.key(scene.roles), state }
+    ResolvedFault { nodes, key: target.key_roles(context.roles), state }
 }
 
-impl Family for Cpu {
+impl FaultBehaviour for CpuLimitFault {
     fn info(&self) -> &'static FaultInfo {
         &CPU
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         match self.percent {
             1..=100 => Ok(()),
             percent => Err(format!("`percent` is {percent}; it must be from 1 to 100")),
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let limits = Limits { cpu_percent: Some(self.percent), ..Limits::default() };
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let limits =
+            ResourceLimits { cpu_percent: Some(self.percent), ..ResourceLimits::default() };
         let is_limited = |node: &str| {
-            scene.now.limits.get(node).is_some_and(|limits| limits.cpu_percent.is_some())
+            context.now.limits.get(node).is_some_and(|limits| limits.cpu_percent.is_some())
         };
-        let unfit = |node: &str| {
-            unless_down(scene.now)(node)
+        let ineligible = |node: &str| {
+            exclude_down(context.now)(node)
                 .or_else(|| is_limited(node).then_some("already under a resource limit"))
         };
-        let nodes = self.target.settle(scene, unfit)?;
-        Ok(limited(nodes, &self.target, scene, &limits))
+        let nodes = self.target.resolve(context, ineligible)?;
+        Ok(resolve_limits(nodes, &self.target, context, &limits))
     }
 }
 
-impl Family for Memory {
+impl FaultBehaviour for MemoryLimitFault {
     fn info(&self) -> &'static FaultInfo {
         &MEMORY
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let limits = Limits { spare_memory_kib: Some(self.spare_kib), ..Limits::default() };
-        let nodes = self.target.settle(scene, unless_down(scene.now))?;
-        let mut resolved = limited(nodes, &self.target, scene, &limits);
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let limits =
+            ResourceLimits { spare_memory_kib: Some(self.spare_kib), ..ResourceLimits::default() };
+        let nodes = self.target.resolve(context, exclude_down(context.now))?;
+        let mut resolved = resolve_limits(nodes, &self.target, context, &limits);
         // Keep the targets down until the heal, so that nothing restarts them without enough
         // memory.
         resolved.state.down = resolved.nodes.iter().cloned().gather();
@@ -150,30 +162,35 @@ impl Family for Memory {
     }
 }
 
-impl Family for Fd {
+impl FaultBehaviour for FdLimitFault {
     fn info(&self) -> &'static FaultInfo {
         &FD
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         match self.spare {
-            0..=SPARE_MAX => Ok(()),
-            spare => Err(format!("`spare` is {spare}; it must be at most {SPARE_MAX}")),
+            0..=SPARE_DESCRIPTORS_MAX => Ok(()),
+            spare => Err(format!("`spare` is {spare}; it must be at most {SPARE_DESCRIPTORS_MAX}")),
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let limits = Limits { spare_descriptors: Some(self.spare), ..Limits::default() };
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let limits =
+            ResourceLimits { spare_descriptors: Some(self.spare), ..ResourceLimits::default() };
         let is_limited = |node: &str| {
-            scene.now.limits.get(node).is_some_and(|limits| limits.spare_descriptors.is_some())
+            context.now.limits.get(node).is_some_and(|limits| limits.spare_descriptors.is_some())
         };
-        let unfit = |node: &str| {
-            unless_down(scene.now)(node)
+        let ineligible = |node: &str| {
+            exclude_down(context.now)(node)
                 .or_else(|| is_limited(node).then_some("already under a resource limit"))
         };
-        let nodes = self.target.settle(scene, unfit)?;
-        Ok(limited(nodes, &self.target, scene, &limits))
+        let nodes = self.target.resolve(context, ineligible)?;
+        Ok(resolve_limits(nodes, &self.target, context, &limits))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{CpuLimitFault as Cpu, FdLimitFault as Fd, MemoryLimitFault as Memory};

@@ -8,18 +8,20 @@ use std::marker::PhantomData;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::family::{Asks, Family, Scene, hits_no_target};
-use super::settle::{check_choice, unless_down};
-use super::{Dice, Fault, FaultInfo, Mechanism, Resolved};
-use crate::link::{Burst, CLIENTS, Gate, Pair, Quality, Rate, Reorder};
+use super::behaviour::{FaultBehaviour, FaultContext, RoleQuery, hits_no_target};
+use super::resolve::{check_target_choice, exclude_down};
+use super::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault};
+use crate::link_quality::{
+    BurstLoss, CLIENTS, DirectedLink, GateSchedule, LinkQuality, RateLimit, ReorderSettings,
+};
 use crate::ordered::Gather;
-use crate::target::{KeyRoles, Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{KeyRoles, SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 /// Range of per-packet probabilities. A probe of a few thousand packets detects 1%; above the
 /// maximum, the fault amounts to a cut.
-const SHARE_PPM_MIN: u64 = 10_000;
-const SHARE_PPM_MAX: u64 = 990_000;
+const PROBABILITY_PPM_MIN: u64 = 10_000;
+const PROBABILITY_PPM_MAX: u64 = 990_000;
 /// Minimum delay; it exceeds the latency of a healthy link on a loaded machine.
 const DELAY_US_MIN: u64 = 5_000;
 /// Minimum outage; it exceeds the scheduling delay on a loaded machine.
@@ -41,9 +43,9 @@ const MTU_MAX: u64 = 1_499;
 #[schemars(rename = "LinkFault", bound = "", deny_unknown_fields)]
 pub struct LinkFault<K> {
     /// The links to degrade.
-    pub on: On,
+    pub on: LinkSelector,
     /// How the links are degraded.
-    pub quality: Quality,
+    pub quality: LinkQuality,
     #[schemars(skip)]
     kind: PhantomData<K>,
 }
@@ -52,21 +54,21 @@ pub struct LinkFault<K> {
 /// once rather than for each kind.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "LinkFault", expecting = "struct LinkFault", deny_unknown_fields)]
-struct Written<'a> {
-    on: Cow<'a, On>,
-    quality: Cow<'a, Quality>,
+struct LinkFaultRepr<'a> {
+    on: Cow<'a, LinkSelector>,
+    quality: Cow<'a, LinkQuality>,
 }
 
 impl<K> Serialize for LinkFault<K> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (on, quality) = (Cow::Borrowed(&self.on), Cow::Borrowed(&self.quality));
-        Written { on, quality }.serialize(serializer)
+        LinkFaultRepr { on, quality }.serialize(serializer)
     }
 }
 
 impl<'de, K> Deserialize<'de> for LinkFault<K> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<LinkFault<K>, D::Error> {
-        let Written { on, quality } = Written::deserialize(deserializer)?;
+        let LinkFaultRepr { on, quality } = LinkFaultRepr::deserialize(deserializer)?;
         Ok(LinkFault { on: on.into_owned(), quality: quality.into_owned(), kind: PhantomData })
     }
 }
@@ -74,11 +76,12 @@ impl<'de, K> Deserialize<'de> for LinkFault<K> {
 /// The directed links that a fault degrades.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum On {
+#[schemars(rename = "On")]
+pub enum LinkSelector {
     /// All links between nodes.
     Everywhere,
     /// The listed links; `clients` is a valid endpoint.
-    Links(Vec<Pair>),
+    Links(Vec<DirectedLink>),
     /// The links between a node and all other nodes, in both directions.
     Around(TargetChoice),
     /// The links from a node to all other nodes.
@@ -96,18 +99,18 @@ pub trait LinkKind: Clone + std::fmt::Debug + PartialEq + Eq + 'static {
 
     /// Returns `quality` with only the fields that this kind may set; the others have their
     /// defaults.
-    fn part(quality: &Quality) -> Quality;
+    fn part(quality: &LinkQuality) -> LinkQuality;
 }
 
 impl<K: LinkKind> LinkFault<K> {
     /// Creates a fault that imposes `quality` on the links that `on` selects.
     #[must_use]
-    pub fn new(on: On, quality: Quality) -> LinkFault<K> {
+    pub fn new(on: LinkSelector, quality: LinkQuality) -> LinkFault<K> {
         LinkFault { on, quality, kind: PhantomData }
     }
 }
 
-impl<K: LinkKind> Family for LinkFault<K> {
+impl<K: LinkKind> FaultBehaviour for LinkFault<K> {
     fn info(&self) -> &'static FaultInfo {
         K::info()
     }
@@ -120,7 +123,7 @@ impl<K: LinkKind> Family for LinkFault<K> {
         self.on.target_mut()
     }
 
-    fn quality(&self) -> Option<Quality> {
+    fn quality(&self) -> Option<LinkQuality> {
         Some(self.quality.clone())
     }
 
@@ -139,54 +142,60 @@ impl<K: LinkKind> Family for LinkFault<K> {
             ));
         }
         self.quality.validate()?;
-        check_visible(&self.quality)
+        check_measurable(&self.quality)
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let (nodes, pairs) = self.on.settle(scene)?;
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let (nodes, pairs) = self.on.resolve(context)?;
         let links = pairs.into_iter().map(|pair| (pair, self.quality.clone())).gather();
-        let key = self.on.target().and_then(|target| target.key(scene.roles));
-        resolved(nodes, key, links, scene)
+        let key = self.on.target().and_then(|target| target.key_roles(context.roles));
+        resolve_link_fault(nodes, key, links, context)
     }
 }
 
 /// Rejects a quality that a probe could not distinguish from a healthy link or from a cut.
-pub(super) fn check_visible(quality: &Quality) -> Result<(), String> {
-    let Quality { reorder, rate, burst, .. } = quality;
+pub(super) fn check_measurable(quality: &LinkQuality) -> Result<(), String> {
+    let LinkQuality { reorder, rate, burst, .. } = quality;
     let gates = [("flap", quality.flap), ("stall", quality.stall)];
-    let shares = [
+    let probabilities = [
         ("loss_ppm", quality.loss_ppm),
         ("corrupt_ppm", quality.corrupt_ppm),
         ("duplicate_ppm", quality.duplicate_ppm),
         ("corrupt_past_checksum_ppm", quality.corrupt_past_checksum_ppm),
         ("reorder.share_ppm", reorder.map_or(0, |reorder| reorder.share_ppm)),
-        ("burst", burst.map_or(0, Burst::mean_loss_ppm)),
+        ("burst", burst.map_or(0, BurstLoss::mean_loss_ppm)),
     ];
-    for (name, share) in shares.into_iter().filter(|(_, share)| *share > 0) {
-        visible(name, share.into(), SHARE_PPM_MIN, SHARE_PPM_MAX)?;
+    for (name, probability) in probabilities.into_iter().filter(|(_, probability)| *probability > 0)
+    {
+        check_measurable_range(name, probability.into(), PROBABILITY_PPM_MIN, PROBABILITY_PPM_MAX)?;
     }
     for (name, gate) in gates.into_iter().filter_map(|(name, gate)| Some((name, gate?))) {
-        visible(&format!("{name}.closed_us"), gate.closed_us, GATE_US_MIN, GATE_US_MAX)?;
-        visible(&format!("{name}.open_us"), gate.open_us, 0, GATE_US_MAX)?;
+        check_measurable_range(
+            &format!("{name}.closed_us"),
+            gate.closed_us,
+            GATE_US_MIN,
+            GATE_US_MAX,
+        )?;
+        check_measurable_range(&format!("{name}.open_us"), gate.open_us, 0, GATE_US_MAX)?;
     }
     if quality.delay_us > 0 {
-        visible("delay_us", quality.delay_us, DELAY_US_MIN, u64::MAX)?;
+        check_measurable_range("delay_us", quality.delay_us, DELAY_US_MIN, u64::MAX)?;
     }
     rate.map_or(Ok(()), |rate| {
-        visible("rate.kbit_per_s", rate.kbit_per_s, KBIT_PER_S_MIN, KBIT_PER_S_MAX)?;
-        visible("rate.queue_us", rate.queue_us, QUEUE_US_MIN, u64::MAX)
+        check_measurable_range("rate.kbit_per_s", rate.kbit_per_s, KBIT_PER_S_MIN, KBIT_PER_S_MAX)?;
+        check_measurable_range("rate.queue_us", rate.queue_us, QUEUE_US_MIN, u64::MAX)
     })?;
-    quality.mtu.map_or(Ok(()), |mtu| visible("mtu", mtu.into(), 0, MTU_MAX))
+    quality.mtu.map_or(Ok(()), |mtu| check_measurable_range("mtu", mtu.into(), 0, MTU_MAX))
 }
 
-fn visible(name: &str, value: u64, least: u64, most: u64) -> Result<(), String> {
+fn check_measurable_range(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
     match value {
-        small if small < least => Err(format!(
-            "`{name}` is {value}; it must be at least {least}, otherwise Squall cannot verify \
+        small if small < min => Err(format!(
+            "`{name}` is {value}; it must be at least {min}, otherwise Squall cannot verify \
              that the fault took effect"
         )),
-        large if large > most => Err(format!(
-            "`{name}` is {value}; it must be at most {most}, otherwise Squall cannot verify that \
+        large if large > max => Err(format!(
+            "`{name}` is {value}; it must be at most {max}, otherwise Squall cannot verify that \
              the fault took effect"
         )),
         _ => Ok(()),
@@ -195,117 +204,128 @@ fn visible(name: &str, value: u64, least: u64, most: u64) -> Result<(), String> 
 
 /// Resolves a link fault. It is skipped if it would have no observable effect, because other faults
 /// already cut or degrade all its links.
-pub(super) fn resolved(
+pub(super) fn resolve_link_fault(
     nodes: Vec<String>,
     key: Option<KeyRoles>,
-    links: BTreeMap<Pair, Quality>,
-    scene: &Scene<'_>,
-) -> Result<Resolved, Skipped> {
-    let is_cut = |pair: &Pair| scene.now.cuts.contains(&(pair.from.clone(), pair.to.clone()));
+    links: BTreeMap<DirectedLink, LinkQuality>,
+    context: &FaultContext<'_>,
+) -> Result<ResolvedFault, SkipReason> {
+    let is_cut =
+        |pair: &DirectedLink| context.now.cuts.contains(&(pair.from.clone(), pair.to.clone()));
     if links.is_empty() {
-        return Err(Skipped(format!(
+        return Err(SkipReason(format!(
             "a cluster of {} nodes has none of the links that this fault targets",
-            scene.nodes.len()
+            context.nodes.len()
         )));
     }
     // A TCP connection needs both directions.
-    let is_hidden = |(pair, quality): (&Pair, &Quality)| {
-        is_cut(pair) || ((quality.resets > 0 || quality.refuse) && is_cut(&pair.back()))
+    let is_hidden = |(pair, quality): (&DirectedLink, &LinkQuality)| {
+        is_cut(pair) || ((quality.resets > 0 || quality.refuse) && is_cut(&pair.reversed()))
     };
     if links.iter().all(is_hidden) {
-        return Err(Skipped("another fault has already cut all of these links".into()));
+        return Err(SkipReason("another fault has already cut all of these links".into()));
     }
-    let changes = |(pair, quality): (&Pair, &Quality)| {
-        let now = scene.now.links.get(pair).cloned().unwrap_or_default();
+    let changes = |(pair, quality): (&DirectedLink, &LinkQuality)| {
+        let now = context.now.links.get(pair).cloned().unwrap_or_default();
         now.with(quality) != now
     };
     if !links.iter().any(changes) {
-        return Err(Skipped("other faults already degrade these links at least as much".into()));
+        return Err(SkipReason("other faults already degrade these links at least as much".into()));
     }
-    let state = State { links, ..State::default() };
-    Ok(Resolved { nodes, key, state })
+    let state = DesiredState { links, ..DesiredState::default() };
+    Ok(ResolvedFault { nodes, key, state })
 }
 
-impl On {
+impl LinkSelector {
     /// Generates a random selector. Three times out of four it selects one node's links, because
     /// degrading all links only slows the whole cluster evenly.
-    fn draw(dice: &mut Dice<'_>) -> On {
-        match dice.card(4) {
-            0 => On::Everywhere,
-            1 => On::From(dice.target()),
-            2 => On::To(dice.target()),
-            _ => On::Around(dice.target()),
+    fn generate(rng: &mut FaultRng<'_>) -> LinkSelector {
+        match rng.random_below(4) {
+            0 => LinkSelector::Everywhere,
+            1 => LinkSelector::From(rng.random_target()),
+            2 => LinkSelector::To(rng.random_target()),
+            _ => LinkSelector::Around(rng.random_target()),
         }
     }
 
     fn target(&self) -> Option<&TargetChoice> {
         match self {
-            On::Around(target) | On::From(target) | On::To(target) | On::Clients(target) => {
-                Some(target)
-            }
-            On::Everywhere | On::Links(_) => None,
+            LinkSelector::Around(target)
+            | LinkSelector::From(target)
+            | LinkSelector::To(target)
+            | LinkSelector::Clients(target) => Some(target),
+            LinkSelector::Everywhere | LinkSelector::Links(_) => None,
         }
     }
 
     fn target_mut(&mut self) -> Option<&mut TargetChoice> {
         match self {
-            On::Around(target) | On::From(target) | On::To(target) | On::Clients(target) => {
-                Some(target)
-            }
-            On::Everywhere | On::Links(_) => None,
+            LinkSelector::Around(target)
+            | LinkSelector::From(target)
+            | LinkSelector::To(target)
+            | LinkSelector::Clients(target) => Some(target),
+            LinkSelector::Everywhere | LinkSelector::Links(_) => None,
         }
     }
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
         match self {
-            On::Links(links) => check_links(links.iter(), nodes),
-            _ => self.target().map_or(Ok(()), |target| check_choice(target, nodes)),
+            LinkSelector::Links(links) => check_links(links.iter(), nodes),
+            _ => self.target().map_or(Ok(()), |target| check_target_choice(target, nodes)),
         }
     }
 
     /// Returns the target nodes and the selected links.
-    fn settle(&self, scene: &Scene<'_>) -> Result<(Vec<String>, BTreeSet<Pair>), Skipped> {
+    fn resolve(
+        &self,
+        context: &FaultContext<'_>,
+    ) -> Result<(Vec<String>, BTreeSet<DirectedLink>), SkipReason> {
         let chosen = match self.target() {
-            Some(target) => target.settle(scene, unless_down(scene.now))?,
+            Some(target) => target.resolve(context, exclude_down(context.now))?,
             None => Vec::new(),
         };
-        let out = |node: &String| -> Vec<Pair> {
-            let others = scene.nodes.iter().filter(|other| *other != node);
-            others.map(|other| Pair::new(node, other)).collect()
+        let outgoing = |node: &String| -> Vec<DirectedLink> {
+            let others = context.nodes.iter().filter(|other| *other != node);
+            others.map(|other| DirectedLink::new(node, other)).collect()
         };
-        let of = |node: &String| -> Vec<Pair> {
+        let links_of = |node: &String| -> Vec<DirectedLink> {
             match self {
-                On::Everywhere | On::Links(_) => Vec::new(),
-                On::From(_) => out(node),
-                On::To(_) => out(node).iter().map(Pair::back).collect(),
-                On::Around(_) => {
-                    out(node).into_iter().flat_map(|pair| [pair.back(), pair]).collect()
+                LinkSelector::Everywhere | LinkSelector::Links(_) => Vec::new(),
+                LinkSelector::From(_) => outgoing(node),
+                LinkSelector::To(_) => outgoing(node).iter().map(DirectedLink::reversed).collect(),
+                LinkSelector::Around(_) => {
+                    outgoing(node).into_iter().flat_map(|pair| [pair.reversed(), pair]).collect()
                 }
-                On::Clients(_) => vec![Pair::new(CLIENTS, node), Pair::new(node, CLIENTS)],
+                LinkSelector::Clients(_) => {
+                    vec![DirectedLink::new(CLIENTS, node), DirectedLink::new(node, CLIENTS)]
+                }
             }
         };
         let pairs = match self {
-            On::Everywhere => all_links(scene.nodes).into_iter().gather(),
-            On::Links(links) => links.iter().cloned().gather(),
-            _ => chosen.iter().flat_map(of).gather(),
+            LinkSelector::Everywhere => all_links(context.nodes).into_iter().gather(),
+            LinkSelector::Links(links) => links.iter().cloned().gather(),
+            _ => chosen.iter().flat_map(links_of).gather(),
         };
         Ok((chosen, pairs))
     }
 }
 
-fn all_links(nodes: &[String]) -> Vec<Pair> {
+fn all_links(nodes: &[String]) -> Vec<DirectedLink> {
     let from = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (from, to)));
-    from.filter(|(from, to)| from != to).map(|(from, to)| Pair::new(from, to)).collect()
+    from.filter(|(from, to)| from != to).map(|(from, to)| DirectedLink::new(from, to)).collect()
 }
 
-fn check_links<'a>(links: impl Iterator<Item = &'a Pair>, nodes: &[String]) -> Result<(), String> {
+fn check_links<'a>(
+    links: impl Iterator<Item = &'a DirectedLink>,
+    nodes: &[String],
+) -> Result<(), String> {
     let mut any = false;
     for pair in links {
         any = true;
         let known = |end: &String| end == CLIENTS || nodes.contains(end);
-        if let Some(stranger) = [&pair.from, &pair.to].into_iter().find(|end| !known(end)) {
+        if let Some(unknown) = [&pair.from, &pair.to].into_iter().find(|end| !known(end)) {
             return Err(format!(
-                "link `{pair}`: unknown node `{stranger}`; the nodes are {}, {CLIENTS}",
+                "link `{pair}`: unknown node `{unknown}`; the nodes are {}, {CLIENTS}",
                 nodes.join(", ")
             ));
         }
@@ -326,10 +346,10 @@ macro_rules! link_kinds {
             about: $about,
             needs: &[],
             nodes_min: 2,
-            mechanism: Mechanism::Links,
+            mechanism: FaultMechanism::Links,
             draw: |dice| {
-                let on: fn(&mut Dice<'_>) -> On = $on;
-                let quality: fn(&mut Dice<'_>) -> Quality = $draw;
+                let on: fn(&mut FaultRng<'_>) -> LinkSelector = $on;
+                let quality: fn(&mut FaultRng<'_>) -> LinkQuality = $draw;
                 let on = on(dice);
                 Fault::$kind(LinkFault::new(on, quality(dice)))
             },
@@ -340,10 +360,10 @@ macro_rules! link_kinds {
                 &$info
             }
 
-            fn part(quality: &Quality) -> Quality {
-                Quality {
+            fn part(quality: &LinkQuality) -> LinkQuality {
+                LinkQuality {
                     $($field: quality.$field.clone(),)+
-                    ..Quality::default()
+                    ..LinkQuality::default()
                 }
             }
         }
@@ -352,73 +372,73 @@ macro_rules! link_kinds {
 
 link_kinds! {
     /// The link fault that delays packets.
-    Delay DELAY "delay" "delay packets by a fixed time, optionally with jitter; packet order is preserved" [delay_us, jitter_us] On::draw, |dice| {
+    Delay DELAY "delay" "delay packets by a fixed time, optionally with jitter; packet order is preserved" [delay_us, jitter_us] LinkSelector::generate, |dice| {
         let delay_us = u64::from(dice.between(20_000, 400_000));
-        Quality { delay_us, jitter_us: delay_us / pick(dice, &[u64::MAX, 10, 4]), ..Quality::default() }
+        LinkQuality { delay_us, jitter_us: delay_us / pick(dice, &[u64::MAX, 10, 4]), ..LinkQuality::default() }
     };
     /// The link fault that drops packets.
-    Loss LOSS "loss" "drop packets, individually or in bursts" [loss_ppm, burst] On::draw, |dice| match dice.card(3) {
+    Loss LOSS "loss" "drop packets, individually or in bursts" [loss_ppm, burst] LinkSelector::generate, |dice| match dice.random_below(3) {
         // Mean loss of 9% to 50%, in bursts of four to ten packets.
-        0 => Quality { burst: Some(Burst {
+        0 => LinkQuality { burst: Some(BurstLoss {
             enter_ppm: dice.between(25_000, 100_000),
             leave_ppm: pick(dice, &[100_000, 250_000]),
             loss_ppm: 1_000_000,
-        }), ..Quality::default() },
-        _ => Quality { loss_ppm: dice.between(50_000, 500_000), ..Quality::default() },
+        }), ..LinkQuality::default() },
+        _ => LinkQuality { loss_ppm: dice.between(50_000, 500_000), ..LinkQuality::default() },
     };
     /// The link fault that duplicates packets.
-    Duplicate DUPLICATE "duplicate" "duplicate packets" [duplicate_ppm] On::draw, |dice| {
-        Quality { duplicate_ppm: dice.between(50_000, 500_000), ..Quality::default() }
+    Duplicate DUPLICATE "duplicate" "duplicate packets" [duplicate_ppm] LinkSelector::generate, |dice| {
+        LinkQuality { duplicate_ppm: dice.between(50_000, 500_000), ..LinkQuality::default() }
     };
     /// The link fault that reorders packets.
-    Reordering REORDER "reorder" "reorder packets by delaying some so that later ones overtake them" [reorder] On::draw, |dice| {
+    Reordering REORDER "reorder" "reorder packets by delaying some so that later ones overtake them" [reorder] LinkSelector::generate, |dice| {
         let share_ppm = dice.between(50_000, 250_000);
-        Quality { reorder: Some(Reorder { share_ppm, by_us: dice.between(2_000, 20_000).into() }), ..Quality::default() }
+        LinkQuality { reorder: Some(ReorderSettings { share_ppm, by_us: dice.between(2_000, 20_000).into() }), ..LinkQuality::default() }
     };
     /// The link fault that corrupts packets, so that their checksums fail.
-    Corrupt CORRUPT "corrupt" "flip bits in packets; the receiver's kernel detects the bad checksum and drops them" [corrupt_ppm] On::draw, |dice| {
-        Quality { corrupt_ppm: dice.between(50_000, 300_000), ..Quality::default() }
+    Corrupt CORRUPT "corrupt" "flip bits in packets; the receiver's kernel detects the bad checksum and drops them" [corrupt_ppm] LinkSelector::generate, |dice| {
+        LinkQuality { corrupt_ppm: dice.between(50_000, 300_000), ..LinkQuality::default() }
     };
     /// The link fault that corrupts payloads but keeps their checksums valid.
     CorruptPastChecksum CORRUPT_PAST_CHECKSUM "corrupt-past-checksum" "flip bits in packet payloads and fix up the checksum, so that only the application can \
          detect the corruption"
-    [corrupt_past_checksum_ppm] On::draw, |dice| {
-        Quality { corrupt_past_checksum_ppm: dice.between(50_000, 200_000), ..Quality::default() }
+    [corrupt_past_checksum_ppm] LinkSelector::generate, |dice| {
+        LinkQuality { corrupt_past_checksum_ppm: dice.between(50_000, 200_000), ..LinkQuality::default() }
     };
     /// The link fault that limits bandwidth.
-    Narrow RATE "rate" "limit the bandwidth of links; excess packets are queued" [rate] On::draw, |dice| {
+    Narrow RATE "rate" "limit the bandwidth of links; excess packets are queued" [rate] LinkSelector::generate, |dice| {
         let kbit_per_s = dice.between(10_000, 512).into();
-        Quality { rate: Some(Rate { kbit_per_s, queue_us: pick(dice, &[300_000, 800_000]) }), ..Quality::default() }
+        LinkQuality { rate: Some(RateLimit { kbit_per_s, queue_us: pick(dice, &[300_000, 800_000]) }), ..LinkQuality::default() }
     };
     /// The link fault that resets TCP connections.
     Reset RESET "reset" "reset TCP connections at both ends, either once or throughout the fault (on the `kernel` \
-         network, each end is reset when it next sends a packet)" [resets, refuse] On::draw, |dice| match dice.card(4) {
-        0 => Quality { refuse: true, ..Quality::default() },
-        _ => Quality { resets: 1, ..Quality::default() },
+         network, each end is reset when it next sends a packet)" [resets, refuse] LinkSelector::generate, |dice| match dice.random_below(4) {
+        0 => LinkQuality { refuse: true, ..LinkQuality::default() },
+        _ => LinkQuality { resets: 1, ..LinkQuality::default() },
     };
     /// The link fault that drops large packets (a path MTU black hole).
-    BlackHole MTU "mtu" "silently drop large packets (a path MTU black hole)" [mtu] On::draw, |dice| {
-        Quality { mtu: u16::try_from(dice.between(1400, 576)).ok(), ..Quality::default() }
+    BlackHole MTU "mtu" "silently drop large packets (a path MTU black hole)" [mtu] LinkSelector::generate, |dice| {
+        LinkQuality { mtu: u16::try_from(dice.between(1400, 576)).ok(), ..LinkQuality::default() }
     };
     /// The link fault that buffers a node's incoming packets and delivers them in bursts.
-    SlowReceiver SLOW_RECEIVER "slow-receiver" "buffer the packets sent to a node and deliver them in bursts" [stall] |dice| On::To(dice.target()), |dice| {
+    SlowReceiver SLOW_RECEIVER "slow-receiver" "buffer the packets sent to a node and deliver them in bursts" [stall] |dice| LinkSelector::To(dice.random_target()), |dice| {
         let closed_us = dice.between(100_000, 600_000).into();
-        Quality { stall: Some(Gate { first_us: 0, closed_us, open_us: pick(dice, &[20_000, 50_000, 100_000]) }), ..Quality::default() }
+        LinkQuality { stall: Some(GateSchedule { first_us: 0, closed_us, open_us: pick(dice, &[20_000, 50_000, 100_000]) }), ..LinkQuality::default() }
     };
     /// The link fault that repeatedly cuts and restores links.
-    Flapping FLAPPING "flapping" "repeatedly cut and restore links" [flap] On::draw, |dice| {
+    Flapping FLAPPING "flapping" "repeatedly cut and restore links" [flap] LinkSelector::generate, |dice| {
         let closed_us = dice.between(60_000, 300_000).into();
-        Quality { flap: Some(Gate { first_us: 0, closed_us, open_us: pick(dice, &[60_000, 200_000, 400_000]) }), ..Quality::default() }
+        LinkQuality { flap: Some(GateSchedule { first_us: 0, closed_us, open_us: pick(dice, &[60_000, 200_000, 400_000]) }), ..LinkQuality::default() }
     };
     /// The link fault that cuts a node off from the clients.
-    ClientCut CLIENT_CUT "client-cut" "cut a node off from the clients, but not from the other nodes" [cut, cut_ports] |dice| On::Clients(dice.target()), |_| {
-        Quality::cut()
+    ClientCut CLIENT_CUT "client-cut" "cut a node off from the clients, but not from the other nodes" [cut, cut_ports] |dice| LinkSelector::Clients(dice.random_target()), |_| {
+        LinkQuality::cut()
     };
 }
 
 /// Returns a random element, or the default value if `choices` is empty.
-fn pick<T: Copy + Default>(dice: &mut Dice<'_>, choices: &[T]) -> T {
-    dice.one_of(choices).unwrap_or_default()
+fn pick<T: Copy + Default>(rng: &mut FaultRng<'_>, choices: &[T]) -> T {
+    rng.choose(choices).unwrap_or_default()
 }
 
 pub(super) const SWIZZLE: FaultInfo = FaultInfo {
@@ -426,8 +446,8 @@ pub(super) const SWIZZLE: FaultInfo = FaultInfo {
     about: "cut the links of some nodes one by one, then restore them one by one in a different order",
     needs: &[],
     nodes_min: 3,
-    mechanism: Mechanism::Links,
-    draw: |dice| Fault::Swizzle(Swizzle::draw(dice)),
+    mechanism: FaultMechanism::Links,
+    draw: |dice| Fault::Swizzle(SwizzleFault::generate(dice)),
 };
 
 /// Interval between consecutive cuts, and between consecutive heals.
@@ -438,66 +458,72 @@ const SWIZZLE_ALL_US: u64 = 150_000;
 /// Cuts links one by one and heals them one by one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Swizzle {
+#[schemars(rename = "Swizzle")]
+pub struct SwizzleFault {
     /// When each link is cut and healed.
-    pub links: BTreeMap<Pair, Gate>,
+    pub links: BTreeMap<DirectedLink, GateSchedule>,
 }
 
-impl Swizzle {
+impl SwizzleFault {
     /// Generates a swizzle of the links between a few nodes and all others, in both directions.
-    fn draw(dice: &mut Dice<'_>) -> Swizzle {
-        let order = dice.order();
-        let n_hit = 1 + dice.card((order.len() as u32 / 2).max(1)) as usize;
-        let hit = &order[..n_hit.min(order.len())];
-        let mut links: Vec<Pair> = all_links(&order);
+    fn generate(rng: &mut FaultRng<'_>) -> SwizzleFault {
+        let order = rng.shuffled_nodes();
+        let n_targets = 1 + rng.random_below((order.len() as u32 / 2).max(1)) as usize;
+        let targets = &order[..n_targets.min(order.len())];
+        let mut links: Vec<DirectedLink> = all_links(&order);
         links.retain(|pair| {
-            hit.contains(&pair.from) && (!hit.contains(&pair.to) || pair.from < pair.to)
+            targets.contains(&pair.from) && (!targets.contains(&pair.to) || pair.from < pair.to)
         });
         let n = links.len() as u64;
-        let healed = dice.shuffled(0..n);
-        let gate = |(cut, heal): (u64, u64)| Gate {
+        let healed = rng.shuffled(0..n);
+        let gate = |(cut, heal): (u64, u64)| GateSchedule {
             first_us: cut * SWIZZLE_STEP_US,
             closed_us: (n - cut + heal) * SWIZZLE_STEP_US + SWIZZLE_ALL_US,
             open_us: 0,
         };
-        let cut = dice.shuffled(0..n);
+        let cut = rng.shuffled(0..n);
         let gates = cut.into_iter().zip(healed).map(gate);
         let links = links
             .into_iter()
             .zip(gates)
-            .flat_map(|(pair, gate)| [(pair.back(), gate), (pair, gate)]);
-        Swizzle { links: links.gather() }
+            .flat_map(|(pair, gate)| [(pair.reversed(), gate), (pair, gate)]);
+        SwizzleFault { links: links.gather() }
     }
 }
 
-impl Family for Swizzle {
+impl FaultBehaviour for SwizzleFault {
     fn info(&self) -> &'static FaultInfo {
         &SWIZZLE
     }
 
     hits_no_target!();
 
-    fn quality(&self) -> Option<Quality> {
-        self.qualities().into_values().next()
+    fn quality(&self) -> Option<LinkQuality> {
+        self.link_qualities().into_values().next()
     }
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
         check_links(self.links.keys(), nodes)?;
-        self.qualities().values().try_for_each(Quality::validate)
+        self.link_qualities().values().try_for_each(LinkQuality::validate)
     }
 
-    fn asks(&self) -> Asks {
-        Asks::default()
+    fn role_query(&self) -> RoleQuery {
+        RoleQuery::default()
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        resolved(Vec::new(), None, self.qualities(), scene)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        resolve_link_fault(Vec::new(), None, self.link_qualities(), context)
     }
 }
 
-impl Swizzle {
-    fn qualities(&self) -> BTreeMap<Pair, Quality> {
-        let quality = |gate: &Gate| Quality { flap: Some(*gate), ..Quality::default() };
+impl SwizzleFault {
+    fn link_qualities(&self) -> BTreeMap<DirectedLink, LinkQuality> {
+        let quality =
+            |gate: &GateSchedule| LinkQuality { flap: Some(*gate), ..LinkQuality::default() };
         self.links.iter().map(|(pair, gate)| (pair.clone(), quality(gate))).gather()
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{LinkSelector as On, SwizzleFault as Swizzle};

@@ -4,22 +4,28 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Asks, Family, Scene, hits_no_target, hits_target};
-use super::settle::{check_all, check_names, unless_down_or_paused, unless_spare};
-use super::{Fault, FaultInfo, Mechanism, Resolved};
+use super::behaviour::{FaultBehaviour, FaultContext, RoleQuery, hits_no_target, hits_target};
+use super::resolve::{
+    check_node_names, check_order_complete, exclude_down_or_paused, exclude_spare,
+};
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
 use crate::ordered::Gather;
 use crate::partition;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const TRANSFER: FaultInfo = FaultInfo {
     name: "transfer",
     about: "transfer leadership to another node; there is nothing to heal afterwards",
     needs: &[Capability::Transfer, Capability::Leader],
     nodes_min: 2,
-    mechanism: Mechanism::System,
-    draw: |dice| Fault::Transfer(Transfer { target: TargetChoice::Any { order: dice.order() } }),
+    mechanism: FaultMechanism::System,
+    draw: |dice| {
+        Fault::Transfer(TransferFault {
+            target: TargetChoice::Any { order: dice.shuffled_nodes() },
+        })
+    },
 };
 
 pub(super) const MEMBERSHIP: FaultInfo = FaultInfo {
@@ -27,8 +33,8 @@ pub(super) const MEMBERSHIP: FaultInfo = FaultInfo {
     about: "remove a member from the cluster; healing adds it back",
     needs: &[Capability::Membership],
     nodes_min: 3,
-    mechanism: Mechanism::System,
-    draw: |dice| Fault::Membership(Membership { target: dice.target() }),
+    mechanism: FaultMechanism::System,
+    draw: |dice| Fault::Membership(MembershipFault { target: dice.random_target() }),
 };
 
 pub(super) const SHRINK: FaultInfo = FaultInfo {
@@ -36,13 +42,13 @@ pub(super) const SHRINK: FaultInfo = FaultInfo {
     about: "shrink the cluster by removing several members; healing adds them back",
     needs: &[Capability::Membership],
     nodes_min: 3,
-    mechanism: Mechanism::System,
+    mechanism: FaultMechanism::System,
     draw: |dice| {
         let most = u32::try_from(dice.nodes.len()).unwrap_or(u32::MAX).saturating_sub(1);
         // At the highest intensity a majority is removed, and the remaining cluster tolerates no
         // failure.
         let to = dice.between(most, 1).clamp(1, most.max(1));
-        Fault::Shrink(Shrink { order: dice.order(), to })
+        Fault::Shrink(ShrinkFault { order: dice.shuffled_nodes(), to })
     },
 };
 
@@ -53,19 +59,21 @@ pub(super) const SECEDE: FaultInfo = FaultInfo {
          that was isolated",
     needs: &[Capability::Membership, Capability::Leader],
     nodes_min: 3,
-    mechanism: Mechanism::Cuts,
-    draw: |_| Fault::Secede(Secede {}),
+    mechanism: FaultMechanism::Cuts,
+    draw: |_| Fault::Secede(SecedeFault {}),
 };
 
 /// Isolates the leader and asks only that node to remove the other members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Secede {}
+#[schemars(rename = "Secede")]
+pub struct SecedeFault {}
 
 /// Transfers leadership to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Transfer {
+#[schemars(rename = "Transfer")]
+pub struct TransferFault {
     /// The node that should become leader.
     pub target: TargetChoice,
 }
@@ -73,7 +81,8 @@ pub struct Transfer {
 /// Removes a member from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Membership {
+#[schemars(rename = "Membership")]
+pub struct MembershipFault {
     /// The member to remove.
     pub target: TargetChoice,
 }
@@ -81,7 +90,8 @@ pub struct Membership {
 /// Removes several members from the cluster at once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Shrink {
+#[schemars(rename = "Shrink")]
+pub struct ShrinkFault {
     /// All nodes, starting with those that remain members.
     #[serde(default)]
     pub order: Vec<String>,
@@ -91,39 +101,43 @@ pub struct Shrink {
 
 /// Skips a fault that removes members while another such fault is active. With two of three members
 /// removed, the third would be a cluster of its own.
-fn unless_members_are_out(now: &State) -> Result<(), Skipped> {
-    match now.removed.first() {
-        Some(out) => Err(Skipped(format!(
-            "another fault has removed {out}, and only one fault at a time may remove members"
+fn require_no_removed_members(current: &DesiredState) -> Result<(), SkipReason> {
+    match current.removed.first() {
+        Some(removed) => Err(SkipReason(format!(
+            "another fault has removed {removed}, and only one fault at a time may remove members"
         ))),
         None => Ok(()),
     }
 }
 
-impl Family for Secede {
+impl FaultBehaviour for SecedeFault {
     fn info(&self) -> &'static FaultInfo {
         &SECEDE
     }
 
     hits_no_target!();
 
-    fn asks(&self) -> Asks {
-        Asks::LEADER
+    fn role_query(&self) -> RoleQuery {
+        RoleQuery::LEADER
     }
 
     /// Resolves to the cuts only, because the membership request is expected to fail.
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        unless_members_are_out(scene.now)?;
-        let unfit = |node: &str| {
-            unless_spare(scene.now)(node).or_else(|| unless_down_or_paused(scene.now)(node))
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        require_no_removed_members(context.now)?;
+        let ineligible = |node: &str| {
+            exclude_spare(context.now)(node).or_else(|| exclude_down_or_paused(context.now)(node))
         };
-        let nodes = TargetChoice::Leader.settle(scene, unfit)?;
-        let cuts = nodes.iter().flat_map(|alone| partition::isolate(alone, scene.nodes)).gather();
-        Ok(Resolved { nodes, key: None, state: State { cuts, ..State::default() } })
+        let nodes = TargetChoice::Leader.resolve(context, ineligible)?;
+        let cuts = nodes.iter().flat_map(|alone| partition::isolate(alone, context.nodes)).gather();
+        Ok(ResolvedFault {
+            nodes,
+            key: None,
+            state: DesiredState { cuts, ..DesiredState::default() },
+        })
     }
 }
 
-impl Family for Shrink {
+impl FaultBehaviour for ShrinkFault {
     fn info(&self) -> &'static FaultInfo {
         &SHRINK
     }
@@ -135,8 +149,8 @@ impl Family for Shrink {
     }
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
-        check_names(&self.order, nodes)?;
-        check_all(&self.order, nodes)?;
+        check_node_names(&self.order, nodes)?;
+        check_order_complete(&self.order, nodes)?;
         match self.to as usize {
             to if (1..nodes.len()).contains(&to) => Ok(()),
             to => {
@@ -147,71 +161,81 @@ impl Family for Shrink {
 
     /// Chooses running nodes as the remaining members, so that they form a working cluster. Nodes
     /// that are down or paused are removed instead.
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        unless_members_are_out(scene.now)?;
-        let is_away = |node: &&String| unless_down_or_paused(scene.now)(node).is_some();
-        let (away, here): (Vec<&String>, Vec<&String>) = self.order.iter().partition(is_away);
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        require_no_removed_members(context.now)?;
+        let is_unavailable = |node: &&String| exclude_down_or_paused(context.now)(node).is_some();
+        let (unavailable, running): (Vec<&String>, Vec<&String>) =
+            self.order.iter().partition(is_unavailable);
         let to = self.to as usize;
-        let before = scene.roles.struck.as_ref().map(|struck| struck.nodes.clone());
-        let stays = |node: &&&String| before.as_ref().is_none_or(|gone| !gone.contains(node));
-        let n_here = here.iter().filter(stays).count();
-        if n_here < to {
-            return Err(Skipped(format!(
-                "the fault would shrink the cluster to {to} members, but only {n_here} of the \
+        let replayed = context.roles.struck.as_ref().map(|targets| targets.nodes.clone());
+        let stays = |node: &&&String| replayed.as_ref().is_none_or(|gone| !gone.contains(node));
+        let n_running = running.iter().filter(stays).count();
+        if n_running < to {
+            return Err(SkipReason(format!(
+                "the fault would shrink the cluster to {to} members, but only {n_running} of the \
                  members that could remain are running"
             )));
         }
-        let nodes =
-            before.unwrap_or_else(|| here.into_iter().skip(to).chain(away).cloned().collect());
-        let state = State { removed: nodes.iter().cloned().gather(), ..State::default() };
-        Ok(Resolved { nodes, key: None, state })
+        let nodes = replayed
+            .unwrap_or_else(|| running.into_iter().skip(to).chain(unavailable).cloned().collect());
+        let state =
+            DesiredState { removed: nodes.iter().cloned().gather(), ..DesiredState::default() };
+        Ok(ResolvedFault { nodes, key: None, state })
     }
 }
 
-impl Family for Transfer {
+impl FaultBehaviour for TransferFault {
     fn info(&self) -> &'static FaultInfo {
         &TRANSFER
     }
 
     hits_target!();
 
-    fn takes_several(&self) -> bool {
+    fn allows_multiple_targets(&self) -> bool {
         false
     }
 
     /// Queries the leader, so that it is not chosen as the target of the transfer.
-    fn asks(&self) -> Asks {
-        Asks::LEADER
+    fn role_query(&self) -> RoleQuery {
+        RoleQuery::LEADER
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let Scene { now, roles, .. } = *scene;
-        let unfit = |node: &str| match node {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let FaultContext { now, roles, .. } = *context;
+        let ineligible = |node: &str| match node {
             _ if now.removed.contains(node) => Some("not currently a member"),
             _ if roles.leader.as_deref() == Some(node) => Some("already the leader"),
-            _ => unless_down_or_paused(now)(node),
+            _ => exclude_down_or_paused(now)(node),
         };
-        let nodes = self.target.settle(scene, unfit)?;
-        let state = State { led_by: nodes.first().cloned(), ..State::default() };
-        Ok(Resolved { nodes, key: None, state })
+        let nodes = self.target.resolve(context, ineligible)?;
+        let state = DesiredState { led_by: nodes.first().cloned(), ..DesiredState::default() };
+        Ok(ResolvedFault { nodes, key: None, state })
     }
 }
 
-impl Family for Membership {
+impl FaultBehaviour for MembershipFault {
     fn info(&self) -> &'static FaultInfo {
         &MEMBERSHIP
     }
 
     hits_target!();
 
-    fn takes_several(&self) -> bool {
+    fn allows_multiple_targets(&self) -> bool {
         false
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        unless_members_are_out(scene.now)?;
-        let nodes = self.target.settle(scene, unless_spare(scene.now))?;
-        let state = State { removed: nodes.iter().cloned().gather(), ..State::default() };
-        Ok(Resolved { nodes, key: self.target.key(scene.roles), state })
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        require_no_removed_members(context.now)?;
+        let nodes = self.target.resolve(context, exclude_spare(context.now))?;
+        let state =
+            DesiredState { removed: nodes.iter().cloned().gather(), ..DesiredState::default() };
+        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    MembershipFault as Membership, SecedeFault as Secede, ShrinkFault as Shrink,
+    TransferFault as Transfer,
+};

@@ -11,20 +11,20 @@
 //! code.
 
 pub mod balancer;
+mod behaviour;
 pub mod certificates;
 pub mod clock;
 pub mod command;
-mod dice;
 pub mod disk;
 pub mod domain;
-mod family;
 pub mod limits;
 pub mod links;
 pub mod member;
 pub mod partition;
 pub mod process;
+mod resolve;
 mod resolved;
-mod settle;
+mod rng;
 pub mod spare;
 #[cfg(test)]
 mod tests;
@@ -32,31 +32,31 @@ mod tests;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::balancer::{LbFlush, LbPorts};
-use self::certificates::Certificates;
-use self::clock::Clock;
-use self::command::Command;
-pub use self::dice::Dice;
-use self::disk::damage::{BitRot, MisdirectedWrite};
-use self::disk::power::{Power, Torn};
-use self::disk::resources::{DiskFull, DiskRate, ReadOnly};
-use self::disk::{Eio, Enospc, Fsync, LyingFsync, SlowDisk};
-use self::domain::{RackDown, RegionSlow, SpineCut};
-use self::family::Family;
-pub use self::family::{Asks, Ground, Scene, Site};
-use self::limits::{Cpu, Fd, Memory};
+use self::balancer::{LbFlushFault, LbPortsFault};
+use self::behaviour::FaultBehaviour;
+pub use self::behaviour::{ClusterLayout, DeploymentFeatures, FaultContext, RoleQuery};
+use self::certificates::CertificatesFault;
+use self::clock::ClockFault;
+use self::command::CommandFault;
+use self::disk::damage::{BitRotFault, MisdirectedWriteFault};
+use self::disk::power::{PowerLossFault, TornWriteFault};
+use self::disk::resources::{DiskFullFault, DiskRateFault, ReadOnlyFault};
+use self::disk::{EioFault, EnospcFault, FsyncFault, LyingFsyncFault, SlowDiskFault};
+use self::domain::{RackDownFault, RegionSlowFault, SpineCutFault};
+use self::limits::{CpuLimitFault, FdLimitFault, MemoryLimitFault};
 use self::links::{
     BlackHole, ClientCut, Corrupt, CorruptPastChecksum, Delay, Duplicate, Flapping, LinkFault,
-    Loss, Narrow, Reordering, Reset, SlowReceiver, Swizzle,
+    Loss, Narrow, Reordering, Reset, SlowReceiver, SwizzleFault,
 };
-use self::member::{Membership, Secede, Shrink, Transfer};
-use self::partition::Partition;
-use self::process::{Kill, Pause, RestartStorm, Stutter};
-pub use self::resolved::{Pulse, Resolved};
-use self::spare::{Grow, Replace};
+use self::member::{MembershipFault, SecedeFault, ShrinkFault, TransferFault};
+use self::partition::PartitionFault;
+use self::process::{KillFault, PauseFault, RestartStormFault, StutterFault};
+pub use self::resolved::{DutyCycle, ResolvedFault};
+pub use self::rng::FaultRng;
+use self::spare::{GrowFault, ReplaceFault};
 use crate::capability::Capability;
-use crate::target::{Roles, Skipped};
-use crate::world::State;
+use crate::target::{ObservedRoles, SkipReason};
+use crate::world::DesiredState;
 
 /// Static description of a fault kind.
 #[derive(Clone, Copy, Debug)]
@@ -70,17 +70,17 @@ pub struct FaultInfo {
     /// Minimum cluster size.
     pub nodes_min: u32,
     /// The part of the desired state that this kind sets.
-    pub mechanism: Mechanism,
+    pub mechanism: FaultMechanism,
     /// Generates a random fault of this kind. It targets a role only if the system reports that
     /// role.
-    pub draw: fn(&mut Dice<'_>) -> Fault,
+    pub draw: fn(&mut FaultRng<'_>) -> Fault,
 }
 
 /// The part of the desired state that a fault sets, which determines how it is applied, verified
 /// and healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum Mechanism {
+pub enum FaultMechanism {
     /// [`DesiredState::cuts`]: verified by sending datagrams between every pair of nodes.
     Cuts,
     /// [`DesiredState::links`]: verified with probe datagrams and probe connections.
@@ -109,23 +109,23 @@ pub enum Mechanism {
     Commands,
 }
 
-impl Mechanism {
+impl FaultMechanism {
     /// Returns whether the effect is verified on each target node, rather than on links or by
     /// querying the system.
     #[must_use]
-    pub fn is_of_nodes(self) -> bool {
+    pub fn is_per_node(self) -> bool {
         match self {
-            Mechanism::Life
-            | Mechanism::Motion
-            | Mechanism::Clocks
-            | Mechanism::Limits
-            | Mechanism::Disks
-            | Mechanism::Certificates => true,
-            Mechanism::Cuts
-            | Mechanism::Links
-            | Mechanism::Balancer
-            | Mechanism::System
-            | Mechanism::Commands => false,
+            FaultMechanism::Life
+            | FaultMechanism::Motion
+            | FaultMechanism::Clocks
+            | FaultMechanism::Limits
+            | FaultMechanism::Disks
+            | FaultMechanism::Certificates => true,
+            FaultMechanism::Cuts
+            | FaultMechanism::Links
+            | FaultMechanism::Balancer
+            | FaultMechanism::System
+            | FaultMechanism::Commands => false,
         }
     }
 }
@@ -186,41 +186,41 @@ pub const FAULTS: &[FaultInfo] = &[
 #[non_exhaustive]
 pub enum Fault {
     /// Cut links between nodes, silently.
-    Partition(Partition),
+    Partition(PartitionFault),
     /// Kill a node's processes.
-    Kill(Kill),
+    Kill(KillFault),
     /// Pause a node's processes.
-    Pause(Pause),
+    Pause(PauseFault),
     /// Change a node's wall clock.
-    Clock(Clock),
+    Clock(ClockFault),
     /// Transfer the leadership.
-    Transfer(Transfer),
+    Transfer(TransferFault),
     /// Remove a member from the cluster.
-    Membership(Membership),
+    Membership(MembershipFault),
     /// Kill a node's processes repeatedly.
-    RestartStorm(RestartStorm),
+    RestartStorm(RestartStormFault),
     /// Pause a node's processes repeatedly.
-    Stutter(Stutter),
+    Stutter(StutterFault),
     /// Limit a node's CPU time.
-    Cpu(Cpu),
+    Cpu(CpuLimitFault),
     /// Limit a node's memory until the kernel kills the node.
-    Memory(Memory),
+    Memory(MemoryLimitFault),
     /// Limit a node's file descriptors.
-    Fd(Fd),
+    Fd(FdLimitFault),
     /// Cut the power of nodes.
-    Power(Power),
+    Power(PowerLossFault),
     /// Cut the power of nodes during writes.
-    Torn(Torn),
+    Torn(TornWriteFault),
     /// Make a node's fsyncs fail.
-    Fsync(Fsync),
+    Fsync(FsyncFault),
     /// Make operations on a node's disk fail with `EIO`.
-    Eio(Eio),
+    Eio(EioFault),
     /// Make writes to a node's disk fail with `ENOSPC`.
-    Enospc(Enospc),
+    Enospc(EnospcFault),
     /// Slow a node's disk down.
-    SlowDisk(SlowDisk),
+    SlowDisk(SlowDiskFault),
     /// Make a node's fsyncs report success without persisting anything.
-    LyingFsync(LyingFsync),
+    LyingFsync(LyingFsyncFault),
     /// Delay packets.
     Delay(LinkFault<Delay>),
     /// Drop packets.
@@ -247,48 +247,48 @@ pub enum Fault {
     /// Repeatedly cut and restore links.
     Flapping(LinkFault<Flapping>),
     /// Cut links one by one and heal them in another order.
-    Swizzle(Swizzle),
+    Swizzle(SwizzleFault),
     /// Cut a node off from the clients.
     ClientCut(LinkFault<ClientCut>),
     /// Leave no free space on a node's disk.
-    DiskFull(DiskFull),
+    DiskFull(DiskFullFault),
     /// Make a node's disk read-only.
-    ReadOnly(ReadOnly),
+    ReadOnly(ReadOnlyFault),
     /// Limit the bytes per second of a node's disk.
-    DiskRate(DiskRate),
+    DiskRate(DiskRateFault),
     /// Flip bits of a node's data on disk.
-    BitRot(BitRot),
+    BitRot(BitRotFault),
     /// Send a node's writes to the wrong offsets on its disk.
-    MisdirectedWrite(MisdirectedWrite),
+    MisdirectedWrite(MisdirectedWriteFault),
     /// Remove several members from the cluster at once.
-    Shrink(Shrink),
+    Shrink(ShrinkFault),
     /// Cut off a failure domain.
-    RackDown(RackDown),
+    RackDown(RackDownFault),
     /// Fail a spine switch.
-    SpineCut(SpineCut),
+    SpineCut(SpineCutFault),
     /// Slow down the links between a failure domain and all others.
-    RegionSlow(RegionSlow),
+    RegionSlow(RegionSlowFault),
     /// Flush the load balancer's conntrack table.
-    LbFlush(LbFlush),
+    LbFlush(LbFlushFault),
     /// Exhaust the load balancer's ports.
-    LbPorts(LbPorts),
+    LbPorts(LbPortsFault),
     /// Add spare nodes to the cluster.
-    Grow(Grow),
+    Grow(GrowFault),
     /// Replace a member with a spare node.
-    Replace(Replace),
+    Replace(ReplaceFault),
     /// Restart a node with an expired TLS certificate.
-    Certificates(Certificates),
+    Certificates(CertificatesFault),
     /// Run a user-defined command.
-    Command(Command),
+    Command(CommandFault),
     /// Cut the leader off and ask it to remove the others.
-    Secede(Secede),
+    Secede(SecedeFault),
 }
 
 impl FaultInfo {
     /// Returns whether the fault is outside the usual fault model, such as a lying fsync or silent
     /// corruption on disk or past checksums. Such faults are injected only when requested by name.
     #[must_use]
-    pub fn is_beyond_promises(&self) -> bool {
+    pub fn is_outside_fault_model(&self) -> bool {
         let beyond = [
             disk::LYING_FSYNC,
             links::CORRUPT_PAST_CHECKSUM,
@@ -300,27 +300,27 @@ impl FaultInfo {
 
     /// Returns whether the fault targets failure domains and therefore needs a topology.
     #[must_use]
-    pub fn is_by_domain(&self) -> bool {
+    pub fn targets_failure_domain(&self) -> bool {
         [domain::RACK_DOWN.name, domain::SPINE_CUT.name, domain::REGION_SLOW.name]
             .contains(&self.name)
     }
 
     /// Returns whether the fault targets the load balancer in front of the nodes.
     #[must_use]
-    pub fn is_of_balancer(&self) -> bool {
-        self.mechanism == Mechanism::Balancer
+    pub fn targets_balancer(&self) -> bool {
+        self.mechanism == FaultMechanism::Balancer
     }
 
     /// Returns why this fault kind cannot be injected in `deployment`, or `None` if it can.
     #[must_use]
-    pub fn impossible_on(&self, site: Site<'_>) -> Option<String> {
-        if self.is_by_domain() {
-            return domain::impossible(self.name, site.topology);
+    pub fn unsupported_reason(&self, deployment: DeploymentFeatures<'_>) -> Option<String> {
+        if self.targets_failure_domain() {
+            return domain::unsupported_reason(self.name, deployment.topology);
         }
-        if self.needs_spares() && !site.spares {
+        if self.needs_spares() && !deployment.spares {
             return Some("this fault needs spare nodes; add them with `--spares 2`".into());
         }
-        let missing = self.is_of_balancer() && !site.balancer;
+        let missing = self.targets_balancer() && !deployment.balancer;
         missing.then(|| "this fault needs a load balancer; add one with `--lb`".into())
     }
 
@@ -391,27 +391,26 @@ impl Fault {
     ///
     /// # Panics
     /// If the kind is unknown.
-    pub fn draw(kind: &str, dice: &mut Dice<'_>) -> Fault {
+    pub fn generate(kind: &str, rng: &mut FaultRng<'_>) -> Fault {
         match FAULTS.iter().find(|info| info.name == kind) {
-            Some(info) => (info.draw)(dice),
-            None => {
-                command::draw(kind, dice).unwrap_or_else(|| panic!("`{kind}` is not a known fault"))
-            }
+            Some(info) => (info.draw)(rng),
+            None => command::generate(kind, rng)
+                .unwrap_or_else(|| panic!("`{kind}` is not a known fault")),
         }
     }
 
-    fn family(&self) -> &dyn Family {
+    fn behaviour(&self) -> &dyn FaultBehaviour {
         as_family!(self)
     }
 
-    fn family_mut(&mut self) -> &mut dyn Family {
+    fn behaviour_mut(&mut self) -> &mut dyn FaultBehaviour {
         as_family!(self)
     }
 
     /// Returns the static description of the fault's kind.
     #[must_use]
     pub fn info(&self) -> &'static FaultInfo {
-        self.family().info()
+        self.behaviour().info()
     }
 
     /// Returns the name of the fault's kind, as used in flags and plans.
@@ -422,24 +421,27 @@ impl Fault {
 
     /// Returns the part of the desired state that the fault sets.
     #[must_use]
-    pub fn mechanism(&self) -> Mechanism {
+    pub fn mechanism(&self) -> FaultMechanism {
         self.info().mechanism
     }
 
     /// Returns how many of `n_members` members are certain to be unavailable (not running, isolated
     /// or unable to write) for the whole duration of the fault.
     #[must_use]
-    pub fn n_taken_away(&self, n_members: usize) -> usize {
-        let is_steady =
-            matches!(self.mechanism(), Mechanism::Life | Mechanism::Motion | Mechanism::Cuts)
-                && self.pulse().is_none();
+    pub fn n_unavailable(&self, n_members: usize) -> usize {
+        let is_steady = matches!(
+            self.mechanism(),
+            FaultMechanism::Life | FaultMechanism::Motion | FaultMechanism::Cuts
+        ) && self.pulse().is_none();
         match self {
-            Fault::Power(Power { hits }) | Fault::Torn(Torn { hits, .. }) => hits.n_hit(n_members),
+            Fault::Power(PowerLossFault { hits }) | Fault::Torn(TornWriteFault { hits, .. }) => {
+                hits.n_targets(n_members)
+            }
             Fault::Secede(_) => 1,
             _ if is_steady
                 || matches!(self, Fault::Memory(_) | Fault::DiskFull(_) | Fault::ReadOnly(_)) =>
             {
-                self.family().target().map_or(0, |target| target.n_hit(n_members))
+                self.behaviour().target().map_or(0, |target| target.n_targets(n_members))
             }
             _ => 0,
         }
@@ -453,8 +455,8 @@ impl Fault {
 
     /// Returns the node order for target selection if the plan left it empty, so that the caller
     /// can fill it.
-    pub fn open_order(&mut self) -> Option<&mut Vec<String>> {
-        self.family_mut().order_mut().filter(|order| order.is_empty())
+    pub fn unset_order_mut(&mut self) -> Option<&mut Vec<String>> {
+        self.behaviour_mut().order_mut().filter(|order| order.is_empty())
     }
 
     /// Caps the number of spare nodes that the fault uses at `spares`.
@@ -466,7 +468,7 @@ impl Fault {
 
     /// Returns the number of spare nodes that the fault uses.
     #[must_use]
-    pub fn takes_spares(&self) -> u32 {
+    pub fn n_spares_needed(&self) -> u32 {
         match self {
             Fault::Grow(fault) => fault.by,
             Fault::Replace(_) => 1,
@@ -476,7 +478,7 @@ impl Fault {
 
     /// Returns the failure domain that the fault isolates for its whole duration, if any.
     #[must_use]
-    pub fn takes_away(&self) -> Option<&str> {
+    pub fn isolated_domain(&self) -> Option<&str> {
         match self {
             Fault::RackDown(fault) => Some(&fault.domain),
             _ => None,
@@ -485,38 +487,38 @@ impl Fault {
 
     /// Returns the on/off cycle of an intermittent fault, or `None` for a steady one.
     #[must_use]
-    pub fn pulse(&self) -> Option<Pulse> {
-        self.family().pulse()
+    pub fn pulse(&self) -> Option<DutyCycle> {
+        self.behaviour().pulse()
     }
 
     /// Returns the quality that the fault imposes on its links, or `None` if it is not a link
     /// fault.
     #[must_use]
-    pub fn quality(&self) -> Option<crate::link::Quality> {
-        self.family().quality()
+    pub fn quality(&self) -> Option<crate::link_quality::LinkQuality> {
+        self.behaviour().quality()
     }
 
     /// Validates a hand-written fault against the cluster.
     ///
     /// # Errors
     /// A message that names the invalid field or value.
-    pub fn validate<'a>(&self, ground: impl Into<Ground<'a>>) -> Result<(), String> {
-        self.family().validate_on(ground.into())
+    pub fn validate<'a>(&self, cluster: impl Into<ClusterLayout<'a>>) -> Result<(), String> {
+        self.behaviour().validate_for_cluster(cluster.into())
     }
 
     /// Returns the roles that must be looked up before the fault can be resolved.
     #[must_use]
-    pub fn asks(&self) -> Asks {
-        self.family().asks()
+    pub fn role_query(&self) -> RoleQuery {
+        self.behaviour().role_query()
     }
 
     /// Returns the roles to look up when replaying the fault against the targets of an earlier run.
     /// Only a leadership transfer needs any, as it has no effect on the current leader.
     #[must_use]
-    pub fn asks_again(&self) -> Asks {
+    pub fn replay_role_query(&self) -> RoleQuery {
         match self {
-            Fault::Transfer(_) => Asks::LEADER,
-            _ => Asks::default(),
+            Fault::Transfer(_) => RoleQuery::LEADER,
+            _ => RoleQuery::default(),
         }
     }
 
@@ -528,17 +530,24 @@ impl Fault {
     /// If there is no eligible target.
     pub fn resolve<'a>(
         &self,
-        ground: impl Into<Ground<'a>>,
-        now: &State,
-        roles: &Roles,
-    ) -> Result<Resolved, Skipped> {
-        let Ground { nodes, spares, topology } = ground.into();
-        let again =
-            roles.struck.as_ref().map(|struck| struck.spares.as_slice()).unwrap_or_default();
-        if let Some(spare) = again.iter().find(|spare| !spares.contains(spare)) {
-            return Err(Skipped(format!("the spare node {spare} is in use")));
+        cluster: impl Into<ClusterLayout<'a>>,
+        current: &DesiredState,
+        roles: &ObservedRoles,
+    ) -> Result<ResolvedFault, SkipReason> {
+        let ClusterLayout { nodes, spares, topology } = cluster.into();
+        let replayed =
+            roles.struck.as_ref().map(|targets| targets.spares.as_slice()).unwrap_or_default();
+        if let Some(spare) = replayed.iter().find(|spare| !spares.contains(spare)) {
+            return Err(SkipReason(format!("the spare node {spare} is in use")));
         }
-        let spares = if again.is_empty() { spares } else { again };
-        self.family().resolve(&Scene { nodes, spares, topology, now, roles })
+        let spares = if replayed.is_empty() { spares } else { replayed };
+        self.behaviour().resolve(&FaultContext { nodes, spares, topology, now: current, roles })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ClusterLayout as Ground, DeploymentFeatures as Site, DutyCycle as Pulse, FaultContext as Scene,
+    FaultMechanism as Mechanism, FaultRng as Dice, ResolvedFault as Resolved, RoleQuery as Asks,
+};

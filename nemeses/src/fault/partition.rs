@@ -3,16 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Asks, Family, Scene};
-use super::settle::{
-    check_all, check_choice, check_names, first_fit, no_key, unless_down, with_newcomers,
+use super::behaviour::{FaultBehaviour, FaultContext, RoleQuery};
+use super::resolve::{
+    check_node_names, check_order_complete, check_target_choice, exclude_down, first_eligible,
+    no_key_in_use, order_with_joined_nodes,
 };
-use super::{Dice, Fault, FaultInfo, Mechanism, Resolved};
+use super::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault};
 use crate::capability::Capability;
 use crate::ordered::Gather;
-use crate::partition::{self, Cuts};
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::partition::{self, NodeCuts};
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const PARTITION: FaultInfo = FaultInfo {
     name: "partition",
@@ -21,22 +22,24 @@ pub(super) const PARTITION: FaultInfo = FaultInfo {
          its replicas",
     needs: &[],
     nodes_min: 2,
-    mechanism: Mechanism::Cuts,
-    draw: |dice| Fault::Partition(Partition { shape: Shape::draw(dice) }),
+    mechanism: FaultMechanism::Cuts,
+    draw: |dice| Fault::Partition(PartitionFault { shape: PartitionShape::generate(dice) }),
 };
 
 /// Cuts links between nodes, silently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Partition {
+#[schemars(rename = "Partition")]
+pub struct PartitionFault {
     /// The shape of the partition.
-    pub shape: Shape,
+    pub shape: PartitionShape,
 }
 
 /// Which links a partition cuts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum Shape {
+#[schemars(rename = "Shape")]
+pub enum PartitionShape {
     /// Separates the first half of the nodes from the rest.
     Halves {
         /// All nodes.
@@ -77,130 +80,142 @@ pub enum Shape {
     },
 }
 
-impl Shape {
+impl PartitionShape {
     /// Generates a random shape. A single isolated node is the most common in practice, so it has a
     /// probability of at least 2/7.
-    fn draw(dice: &mut Dice<'_>) -> Shape {
-        let order = dice.order();
+    fn generate(rng: &mut FaultRng<'_>) -> PartitionShape {
+        let order = rng.shuffled_nodes();
         // A ring or a bridge needs at least three nodes.
-        let many = dice.nodes.len() > 2;
-        match dice.card(7) {
+        let many = rng.nodes.len() > 2;
+        match rng.random_below(7) {
             // With a fixed target, always isolate that target.
-            _ if dice.aim.is_some() => Shape::IsolateOne { target: dice.target() },
-            0 => Shape::Halves { order },
-            1 if many => Shape::MajoritiesRing { order },
-            2 if many => Shape::Bridge { order },
-            3 => Shape::OneWay { muted: draw_muted(order, dice) },
-            4 if dice.can(Capability::Replicas) => {
-                Shape::CutCoordinator { key_pick: dice.key_pick(), order }
+            _ if rng.aim.is_some() => PartitionShape::IsolateOne { target: rng.random_target() },
+            0 => PartitionShape::Halves { order },
+            1 if many => PartitionShape::MajoritiesRing { order },
+            2 if many => PartitionShape::Bridge { order },
+            3 => PartitionShape::OneWay { muted: random_muted_nodes(order, rng) },
+            4 if rng.has_capability(Capability::Replicas) => {
+                PartitionShape::CutCoordinator { key_pick: rng.random_key_index(), order }
             }
-            _ => Shape::IsolateOne { target: dice.target() },
+            _ => PartitionShape::IsolateOne { target: rng.random_target() },
         }
     }
 }
 
 /// Chooses the nodes that cannot send in a one-way partition: one, all but one, or half. These are
 /// the most disruptive asymmetries.
-fn draw_muted(order: Vec<String>, dice: &mut Dice<'_>) -> Vec<String> {
+fn random_muted_nodes(order: Vec<String>, rng: &mut FaultRng<'_>) -> Vec<String> {
     let n = order.len();
-    let n_muted = dice.one_of(&[1, n.saturating_sub(1), n / 2]).unwrap_or(1).max(1);
+    let n_muted = rng.choose(&[1, n.saturating_sub(1), n / 2]).unwrap_or(1).max(1);
     order.into_iter().take(n_muted).collect()
 }
 
-impl Family for Partition {
+impl FaultBehaviour for PartitionFault {
     fn info(&self) -> &'static FaultInfo {
         &PARTITION
     }
 
     fn target(&self) -> Option<&TargetChoice> {
         match &self.shape {
-            Shape::IsolateOne { target } => Some(target),
+            PartitionShape::IsolateOne { target } => Some(target),
             _ => None,
         }
     }
 
     fn target_mut(&mut self) -> Option<&mut TargetChoice> {
         match &mut self.shape {
-            Shape::IsolateOne { target } => Some(target),
+            PartitionShape::IsolateOne { target } => Some(target),
             _ => None,
         }
     }
 
     fn order_mut(&mut self) -> Option<&mut Vec<String>> {
         match &mut self.shape {
-            Shape::IsolateOne { target } => target.order_mut(),
-            Shape::OneWay { .. } => None,
-            Shape::Halves { order }
-            | Shape::MajoritiesRing { order }
-            | Shape::Bridge { order }
-            | Shape::CutCoordinator { order, .. } => Some(order),
+            PartitionShape::IsolateOne { target } => target.order_mut(),
+            PartitionShape::OneWay { .. } => None,
+            PartitionShape::Halves { order }
+            | PartitionShape::MajoritiesRing { order }
+            | PartitionShape::Bridge { order }
+            | PartitionShape::CutCoordinator { order, .. } => Some(order),
         }
     }
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
         match &self.shape {
-            Shape::IsolateOne { target } => check_choice(target, nodes),
-            Shape::OneWay { muted } if muted.is_empty() => Err("`muted` is empty".into()),
-            Shape::OneWay { muted } => check_names(muted, nodes),
-            Shape::Halves { order }
-            | Shape::MajoritiesRing { order }
-            | Shape::Bridge { order }
-            | Shape::CutCoordinator { order, .. } => {
-                check_names(order, nodes)?;
-                check_all(order, nodes)
+            PartitionShape::IsolateOne { target } => check_target_choice(target, nodes),
+            PartitionShape::OneWay { muted } if muted.is_empty() => Err("`muted` is empty".into()),
+            PartitionShape::OneWay { muted } => check_node_names(muted, nodes),
+            PartitionShape::Halves { order }
+            | PartitionShape::MajoritiesRing { order }
+            | PartitionShape::Bridge { order }
+            | PartitionShape::CutCoordinator { order, .. } => {
+                check_node_names(order, nodes)?;
+                check_order_complete(order, nodes)
             }
         }
     }
 
-    fn asks(&self) -> Asks {
+    fn role_query(&self) -> RoleQuery {
         match &self.shape {
-            Shape::IsolateOne { target } => target.asks(),
-            Shape::CutCoordinator { key_pick, .. } => Asks::servers_of(*key_pick),
-            _ => Asks::default(),
+            PartitionShape::IsolateOne { target } => target.required_roles(),
+            PartitionShape::CutCoordinator { key_pick, .. } => RoleQuery::for_key(*key_pick),
+            _ => RoleQuery::default(),
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let Scene { nodes, now, roles, .. } = *scene;
-        let mut hit = Vec::new();
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let FaultContext { nodes, now, roles, .. } = *context;
+        let mut targets = Vec::new();
         let mut key = None;
         // Include nodes that joined later; otherwise they would bridge the partition.
         let cuts = match &self.shape {
-            Shape::Halves { order } => partition::halves(&with_newcomers(order, nodes)),
-            Shape::MajoritiesRing { order } => {
-                partition::majorities_ring(&with_newcomers(order, nodes))
+            PartitionShape::Halves { order } => {
+                partition::halves(&order_with_joined_nodes(order, nodes))
             }
-            Shape::Bridge { order } => partition::bridge(&with_newcomers(order, nodes)),
-            Shape::OneWay { muted } => partition::one_way(muted, nodes),
-            Shape::IsolateOne { target } => {
-                hit = target.settle(scene, unless_down(now))?;
-                hit.iter().flat_map(|alone| partition::isolate(alone, nodes)).gather()
+            PartitionShape::MajoritiesRing { order } => {
+                partition::majorities_ring(&order_with_joined_nodes(order, nodes))
             }
-            Shape::CutCoordinator { order, .. } => {
-                let served = roles.key.as_ref().ok_or_else(no_key)?;
-                let before = roles.struck.as_ref().and_then(|struck| struck.nodes.first());
-                let coordinator = before.or(served.coordinator.as_ref()).cloned();
+            PartitionShape::Bridge { order } => {
+                partition::bridge(&order_with_joined_nodes(order, nodes))
+            }
+            PartitionShape::OneWay { muted } => partition::one_way(muted, nodes),
+            PartitionShape::IsolateOne { target } => {
+                targets = target.resolve(context, exclude_down(now))?;
+                targets.iter().flat_map(|alone| partition::isolate(alone, nodes)).gather()
+            }
+            PartitionShape::CutCoordinator { order, .. } => {
+                let served = roles.key.as_ref().ok_or_else(no_key_in_use)?;
+                let replayed = roles.struck.as_ref().and_then(|struck| struck.nodes.first());
+                let coordinator = replayed.or(served.coordinator.as_ref()).cloned();
                 let coordinator =
-                    coordinator.map_or_else(|| first_fit(order, unless_down(now)), Ok)?;
+                    coordinator.map_or_else(|| first_eligible(order, exclude_down(now)), Ok)?;
                 let mut replicas = served.replicas.clone();
                 replicas.sort_by_key(|replica| order.iter().position(|ordered| ordered == replica));
                 let cuts = partition::cut_coordinator(&coordinator, &replicas);
-                hit = vec![coordinator];
+                targets = vec![coordinator];
                 key = Some(served.clone());
                 cuts
             }
         };
         // The observed roles may name unknown nodes; drop the cuts that involve them.
-        let cuts: Cuts = cuts
+        let cuts: NodeCuts = cuts
             .into_iter()
             .filter(|(from, to)| nodes.contains(from) && nodes.contains(to))
             .gather();
         if cuts.is_empty() {
-            return Err(Skipped(format!(
+            return Err(SkipReason(format!(
                 "this partition shape cuts no link in a cluster of {} nodes",
                 nodes.len()
             )));
         }
-        Ok(Resolved { nodes: hit, key, state: State { cuts, ..State::default() } })
+        Ok(ResolvedFault {
+            nodes: targets,
+            key,
+            state: DesiredState { cuts, ..DesiredState::default() },
+        })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{PartitionFault as Partition, PartitionShape as Shape};

@@ -3,21 +3,21 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Family, Scene, hits_target};
-use super::settle::{unless_down, unless_down_or_paused};
-use super::{Fault, FaultInfo, Mechanism, Pulse, Resolved};
+use super::behaviour::{FaultBehaviour, FaultContext, hits_target};
+use super::resolve::{exclude_down, exclude_down_or_paused};
+use super::{DutyCycle, Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const KILL: FaultInfo = FaultInfo {
     name: "kill",
     about: "kill all processes of a node at once (SIGKILL); healing restarts the node",
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
-    mechanism: Mechanism::Life,
-    draw: |dice| Fault::Kill(Kill { target: dice.target() }),
+    mechanism: FaultMechanism::Life,
+    draw: |dice| Fault::Kill(KillFault { target: dice.random_target() }),
 };
 
 pub(super) const PAUSE: FaultInfo = FaultInfo {
@@ -25,8 +25,8 @@ pub(super) const PAUSE: FaultInfo = FaultInfo {
     about: "pause all processes of a node (SIGSTOP); healing resumes them",
     needs: &[Capability::Pause],
     nodes_min: 1,
-    mechanism: Mechanism::Motion,
-    draw: |dice| Fault::Pause(Pause { target: dice.target() }),
+    mechanism: FaultMechanism::Motion,
+    draw: |dice| Fault::Pause(PauseFault { target: dice.random_target() }),
 };
 
 pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
@@ -34,12 +34,12 @@ pub(super) const RESTART_STORM: FaultInfo = FaultInfo {
     about: "kill a node repeatedly, each time shortly after it restarts",
     needs: &[Capability::Kill, Capability::Restart],
     nodes_min: 1,
-    mechanism: Mechanism::Life,
+    mechanism: FaultMechanism::Life,
     // Start-up and recovery take about 50 ms and an election 150 to 300 ms, so the uptime ranges
     // from just started to just serving again.
     draw: |dice| {
-        Fault::RestartStorm(RestartStorm {
-            target: dice.target(),
+        Fault::RestartStorm(RestartStormFault {
+            target: dice.random_target(),
             up_ms: dice.between(500, 50).into(),
             down_ms: dice.between(100, 1).into(),
         })
@@ -51,12 +51,12 @@ pub(super) const STUTTER: FaultInfo = FaultInfo {
     about: "repeatedly pause all processes of a node for a short time",
     needs: &[Capability::Pause],
     nodes_min: 1,
-    mechanism: Mechanism::Motion,
+    mechanism: FaultMechanism::Motion,
     // Pauses range from less than a heartbeat interval to more than an election timeout, with
     // little time to catch up in between.
     draw: |dice| {
-        Fault::Stutter(Stutter {
-            target: dice.target(),
+        Fault::Stutter(StutterFault {
+            target: dice.random_target(),
             stop_ms: dice.between(20, 400).into(),
             run_ms: dice.between(200, 20).into(),
         })
@@ -66,7 +66,8 @@ pub(super) const STUTTER: FaultInfo = FaultInfo {
 /// Kills a node's processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Kill {
+#[schemars(rename = "Kill")]
+pub struct KillFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
@@ -74,7 +75,8 @@ pub struct Kill {
 /// Pauses a node's processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Pause {
+#[schemars(rename = "Pause")]
+pub struct PauseFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
@@ -82,7 +84,8 @@ pub struct Pause {
 /// Kills a node's processes repeatedly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct RestartStorm {
+#[schemars(rename = "RestartStorm")]
+pub struct RestartStormFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Time between a restart and the next kill, in milliseconds; at least 1.
@@ -94,7 +97,8 @@ pub struct RestartStorm {
 /// Pauses a node's processes repeatedly.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Stutter {
+#[schemars(rename = "Stutter")]
+pub struct StutterFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Length of each pause, in milliseconds; at least 1.
@@ -103,85 +107,98 @@ pub struct Stutter {
     pub run_ms: u64,
 }
 
-fn killed(target: &TargetChoice, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-    let nodes = target.settle(scene, unless_down(scene.now))?;
-    let state = State { down: nodes.iter().cloned().gather(), ..State::default() };
-    Ok(Resolved { nodes, key: target.key(scene.roles), state })
+fn resolve_kill(
+    target: &TargetChoice,
+    context: &FaultContext<'_>,
+) -> Result<ResolvedFault, SkipReason> {
+    let nodes = target.resolve(context, exclude_down(context.now))?;
+    let state = DesiredState { down: nodes.iter().cloned().gather(), ..DesiredState::default() };
+    Ok(ResolvedFault { nodes, key: target.key_roles(context.roles), state })
 }
 
-fn paused(target: &TargetChoice, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-    let nodes = target.settle(scene, unless_down_or_paused(scene.now))?;
-    let state = State { paused: nodes.iter().cloned().gather(), ..State::default() };
-    Ok(Resolved { nodes, key: target.key(scene.roles), state })
+fn resolve_pause(
+    target: &TargetChoice,
+    context: &FaultContext<'_>,
+) -> Result<ResolvedFault, SkipReason> {
+    let nodes = target.resolve(context, exclude_down_or_paused(context.now))?;
+    let state = DesiredState { paused: nodes.iter().cloned().gather(), ..DesiredState::default() };
+    Ok(ResolvedFault { nodes, key: target.key_roles(context.roles), state })
 }
 
-fn check_beat(beat: [(&str, u64); 2]) -> Result<(), String> {
-    match beat.iter().find(|(_, ms)| *ms == 0) {
+fn check_nonzero_durations(durations_ms: [(&str, u64); 2]) -> Result<(), String> {
+    match durations_ms.iter().find(|(_, ms)| *ms == 0) {
         Some((name, _)) => Err(format!("`{name}` is 0; it must be at least 1 ms")),
         None => Ok(()),
     }
 }
 
-impl Family for Kill {
+impl FaultBehaviour for KillFault {
     fn info(&self) -> &'static FaultInfo {
         &KILL
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        killed(&self.target, scene)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        resolve_kill(&self.target, context)
     }
 }
 
-impl Family for Pause {
+impl FaultBehaviour for PauseFault {
     fn info(&self) -> &'static FaultInfo {
         &PAUSE
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        paused(&self.target, scene)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        resolve_pause(&self.target, context)
     }
 }
 
-impl Family for RestartStorm {
+impl FaultBehaviour for RestartStormFault {
     fn info(&self) -> &'static FaultInfo {
         &RESTART_STORM
     }
 
     hits_target!();
 
-    fn pulse(&self) -> Option<Pulse> {
-        Some(Pulse { on_ms: self.down_ms, off_ms: self.up_ms })
+    fn pulse(&self) -> Option<DutyCycle> {
+        Some(DutyCycle { on_ms: self.down_ms, off_ms: self.up_ms })
     }
 
-    fn check(&self) -> Result<(), String> {
-        check_beat([("down_ms", self.down_ms), ("up_ms", self.up_ms)])
+    fn validate_parameters(&self) -> Result<(), String> {
+        check_nonzero_durations([("down_ms", self.down_ms), ("up_ms", self.up_ms)])
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        killed(&self.target, scene)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        resolve_kill(&self.target, context)
     }
 }
 
-impl Family for Stutter {
+impl FaultBehaviour for StutterFault {
     fn info(&self) -> &'static FaultInfo {
         &STUTTER
     }
 
     hits_target!();
 
-    fn pulse(&self) -> Option<Pulse> {
-        Some(Pulse { on_ms: self.stop_ms, off_ms: self.run_ms })
+    fn pulse(&self) -> Option<DutyCycle> {
+        Some(DutyCycle { on_ms: self.stop_ms, off_ms: self.run_ms })
     }
 
-    fn check(&self) -> Result<(), String> {
-        check_beat([("stop_ms", self.stop_ms), ("run_ms", self.run_ms)])
+    fn validate_parameters(&self) -> Result<(), String> {
+        check_nonzero_durations([("stop_ms", self.stop_ms), ("run_ms", self.run_ms)])
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        paused(&self.target, scene)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        resolve_pause(&self.target, context)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    KillFault as Kill, PauseFault as Pause, RestartStormFault as RestartStorm,
+    StutterFault as Stutter,
+};

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::target::KeyRoles;
-use crate::world::State;
+use crate::world::DesiredState;
 
 /// The on/off cycle of an intermittent fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Pulse {
+pub struct DutyCycle {
     /// Duration of each active phase, in milliseconds.
     pub on_ms: u64,
     /// Duration of each inactive phase, in milliseconds.
@@ -18,13 +18,13 @@ pub struct Pulse {
 /// A fault with concrete targets; it holds enough to replay the same injection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Resolved {
+pub struct ResolvedFault {
     /// The target nodes, if any. Injection and heal are verified on each. Older histories have a
     /// single name in the field `node`.
     #[serde(
         default,
         alias = "node",
-        deserialize_with = "one_or_several",
+        deserialize_with = "deserialize_one_or_many",
         skip_serializing_if = "Vec::is_empty"
     )]
     pub nodes: Vec<String>,
@@ -32,20 +32,22 @@ pub struct Resolved {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<KeyRoles>,
     /// The state that the fault imposes.
-    pub state: State,
+    pub state: DesiredState,
 }
 
 /// Deserialises a list of node names, or the single name that older histories contain.
-fn one_or_several<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+fn deserialize_one_or_many<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
-    enum Names {
+    enum OneOrManyNodes {
         One(String),
         Several(Vec<String>),
     }
-    Ok(match Option::<Names>::deserialize(deserializer)? {
+    Ok(match Option::<OneOrManyNodes>::deserialize(deserializer)? {
         None => Vec::new(),
-        Some(Names::One(node)) => vec![node],
-        Some(Names::Several(nodes)) => nodes,
+        Some(OneOrManyNodes::One(node)) => vec![node],
+        Some(OneOrManyNodes::Several(nodes)) => nodes,
     })
 }

@@ -11,22 +11,22 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::family::{Family, Ground, Scene, hits_no_target, hits_target};
-use super::settle::{unless_down, unless_spare};
-use super::{Fault, FaultInfo, Mechanism, Resolved};
+use super::behaviour::{ClusterLayout, FaultBehaviour, FaultContext, hits_no_target, hits_target};
+use super::resolve::{exclude_down, exclude_spare};
+use super::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
 use crate::capability::Capability;
 use crate::ordered::Gather;
-use crate::target::{Skipped, TargetChoice};
-use crate::world::State;
+use crate::target::{SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(super) const GROW: FaultInfo = FaultInfo {
     name: "grow",
     about: "add new nodes to the cluster; healing removes and stops them",
     needs: &[Capability::Grow],
     nodes_min: 1,
-    mechanism: Mechanism::System,
+    mechanism: FaultMechanism::System,
     // Add one or two nodes, so that a cluster of three sometimes has an even number of members.
-    draw: |dice| Fault::Grow(Grow { by: dice.between(1, 3).min(2) }),
+    draw: |dice| Fault::Grow(GrowFault { by: dice.between(1, 3).min(2) }),
 };
 
 pub(super) const REPLACE: FaultInfo = FaultInfo {
@@ -35,14 +35,15 @@ pub(super) const REPLACE: FaultInfo = FaultInfo {
          the spare node",
     needs: &[Capability::Grow, Capability::Membership, Capability::Kill, Capability::Restart],
     nodes_min: 3,
-    mechanism: Mechanism::System,
-    draw: |dice| Fault::Replace(Replace { target: dice.target() }),
+    mechanism: FaultMechanism::System,
+    draw: |dice| Fault::Replace(ReplaceFault { target: dice.random_target() }),
 };
 
 /// Adds spare nodes to the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Grow {
+#[schemars(rename = "Grow")]
+pub struct GrowFault {
     /// Number of nodes to add; at least 1. If fewer spare nodes are available, all of them are
     /// added.
     pub by: u32,
@@ -51,24 +52,25 @@ pub struct Grow {
 /// Replaces a member with a spare node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Replace {
+#[schemars(rename = "Replace")]
+pub struct ReplaceFault {
     /// The member to replace.
     pub target: TargetChoice,
 }
 
-fn no_spare() -> Skipped {
-    Skipped("no spare node is available".into())
+fn no_spare_error() -> SkipReason {
+    SkipReason("no spare node is available".into())
 }
 
-impl Family for Grow {
+impl FaultBehaviour for GrowFault {
     fn info(&self) -> &'static FaultInfo {
         &GROW
     }
 
     hits_no_target!();
 
-    fn validate_on(&self, ground: Ground<'_>) -> Result<(), String> {
-        match (self.by, ground.spares.len()) {
+    fn validate_for_cluster(&self, cluster: ClusterLayout<'_>) -> Result<(), String> {
+        match (self.by, cluster.spares.len()) {
             (by, spares) if by >= 1 && by as usize <= spares => Ok(()),
             (by, spares) => Err(format!(
                 "`by` is {by}; it must be from 1 to {spares}, the number of spare nodes"
@@ -76,43 +78,53 @@ impl Family for Grow {
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let joined: BTreeSet<String> = scene.spares.iter().take(self.by as usize).cloned().gather();
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let joined: BTreeSet<String> =
+            context.spares.iter().take(self.by as usize).cloned().gather();
         if joined.is_empty() {
-            return Err(no_spare());
+            return Err(no_spare_error());
         }
-        Ok(Resolved { nodes: Vec::new(), key: None, state: State { joined, ..State::default() } })
+        Ok(ResolvedFault {
+            nodes: Vec::new(),
+            key: None,
+            state: DesiredState { joined, ..DesiredState::default() },
+        })
     }
 }
 
-impl Family for Replace {
+impl FaultBehaviour for ReplaceFault {
     fn info(&self) -> &'static FaultInfo {
         &REPLACE
     }
 
     hits_target!();
 
-    fn takes_several(&self) -> bool {
+    fn allows_multiple_targets(&self) -> bool {
         false
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
         // As for `membership`, only one member is removed at a time.
-        if let Some(out) = scene.now.removed.first() {
-            return Err(Skipped(format!(
-                "another fault has removed {out}, and only one fault at a time may replace members"
+        if let Some(removed) = context.now.removed.first() {
+            return Err(SkipReason(format!(
+                "another fault has removed {removed}, and only one fault at a time may replace members"
             )));
         }
-        let spare = scene.spares.first().ok_or_else(no_spare)?;
-        let unfit =
-            |node: &str| unless_spare(scene.now)(node).or_else(|| unless_down(scene.now)(node));
-        let nodes = self.target.settle(scene, unfit)?;
-        let state = State {
+        let spare = context.spares.first().ok_or_else(no_spare_error)?;
+        let ineligible = |node: &str| {
+            exclude_spare(context.now)(node).or_else(|| exclude_down(context.now)(node))
+        };
+        let nodes = self.target.resolve(context, ineligible)?;
+        let state = DesiredState {
             removed: nodes.iter().cloned().gather(),
             down: nodes.iter().cloned().gather(),
             joined: BTreeSet::from([spare.clone()]),
-            ..State::default()
+            ..DesiredState::default()
         };
-        Ok(Resolved { nodes, key: self.target.key(scene.roles), state })
+        Ok(ResolvedFault { nodes, key: self.target.key_roles(context.roles), state })
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{GrowFault as Grow, ReplaceFault as Replace};

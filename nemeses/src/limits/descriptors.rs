@@ -11,13 +11,13 @@ use std::fs;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde::{Deserialize, Serialize};
 
-use crate::process_table::processes_of;
+use crate::process_table::namespace_pids;
 use crate::{Error, Result};
 
 /// Lowers the descriptor limits of a node's processes and keeps the original limits for the heal.
 #[derive(Debug, Default)]
-pub struct Descriptors {
-    before: BTreeMap<u32, Option<u64>>,
+pub struct DescriptorLimiter {
+    original: BTreeMap<u32, Option<u64>>,
 }
 
 /// The descriptor limits of a node's processes, as read from `/proc` after a change.
@@ -35,7 +35,7 @@ pub struct DescriptorLimits {
     pub soft: BTreeMap<u32, u64>,
 }
 
-impl Descriptors {
+impl DescriptorLimiter {
     /// Limits each process of the node to `spare` more descriptors, or restores the original limits
     /// if `spare` is `None`.
     ///
@@ -44,42 +44,44 @@ impl Descriptors {
     pub fn limit(&mut self, init_pid: u32, spare: Option<u32>) -> Result<DescriptorLimits> {
         let mut soft = BTreeMap::new();
         let mut ok = true;
-        for pid in processes_of(init_pid)? {
+        for pid in namespace_pids(init_pid)? {
             let Some(open) = open_descriptors(pid) else { continue };
-            let Some(wanted) = self.wanted(pid, &open, spare) else { continue };
-            if !set(pid, wanted)? {
+            let Some(desired) = self.desired_soft_limit(pid, &open, spare) else { continue };
+            if !set_soft_limit(pid, desired)? {
                 continue; // the process has exited
             }
-            let Some(shown) = shown_limit(pid) else { continue };
+            let Some(actual) = read_soft_limit(pid) else { continue };
             let free =
                 |limit: u64| (0..limit).filter(|number| !open.contains(number)).count() as u64;
-            ok &= shown == wanted.unwrap_or(u64::MAX)
-                && spare.is_none_or(|spare| free(shown) <= u64::from(spare));
-            soft.insert(pid, shown);
+            ok &= actual == desired.unwrap_or(u64::MAX)
+                && spare.is_none_or(|spare| free(actual) <= u64::from(spare));
+            soft.insert(pid, actual);
         }
         if spare.is_none() {
-            self.before.clear();
+            self.original.clear();
         }
         Ok(DescriptorLimits { ok: ok && !soft.is_empty(), spare, soft })
     }
 
     /// Returns the soft limit to set for a process, or `None` if it has exited. On a heal, a
     /// process that inherited a lowered limit gets the original limit of another process.
-    fn wanted(
+    fn desired_soft_limit(
         &mut self,
         pid: u32,
         open: &BTreeSet<u64>,
         spare: Option<u32>,
     ) -> Option<Option<u64>> {
-        let Rlimit { current, .. } = limits_of(pid)?;
+        let Rlimit { current, .. } = read_limits(pid)?;
         Some(match spare {
             Some(spare) => {
-                self.before.entry(pid).or_insert(current);
+                self.original.entry(pid).or_insert(current);
                 Some(limit_with_spare(open, spare))
             }
-            None => {
-                *self.before.get(&pid).or_else(|| self.before.values().next()).unwrap_or(&current)
-            }
+            None => *self
+                .original
+                .get(&pid)
+                .or_else(|| self.original.values().next())
+                .unwrap_or(&current),
         })
     }
 }
@@ -97,9 +99,9 @@ fn open_descriptors(pid: u32) -> Option<BTreeSet<u64>> {
 }
 
 /// Sets the soft `RLIMIT_NOFILE` of a process; returns `false` if it has exited.
-fn set(pid: u32, soft: Option<u64>) -> Result<bool> {
+fn set_soft_limit(pid: u32, soft: Option<u64>) -> Result<bool> {
     let (Some(process), Some(Rlimit { maximum, .. })) =
-        (i32::try_from(pid).ok().and_then(Pid::from_raw), limits_of(pid))
+        (i32::try_from(pid).ok().and_then(Pid::from_raw), read_limits(pid))
     else {
         return Ok(false);
     };
@@ -113,25 +115,29 @@ fn set(pid: u32, soft: Option<u64>) -> Result<bool> {
 }
 
 /// Reads the soft descriptor limit from `/proc`; `u64::MAX` means unlimited.
-fn shown_limit(pid: u32) -> Option<u64> {
-    limits_of(pid).map(|limits| limits.current.unwrap_or(u64::MAX))
+fn read_soft_limit(pid: u32) -> Option<u64> {
+    read_limits(pid).map(|limits| limits.current.unwrap_or(u64::MAX))
 }
 
 /// Reads the descriptor limits of a process, or returns `None` if it has exited.
-fn limits_of(pid: u32) -> Option<Rlimit> {
+fn read_limits(pid: u32) -> Option<Rlimit> {
     parse_limits(&fs::read_to_string(format!("/proc/{pid}/limits")).ok()?)
 }
 
 /// Parses the soft and hard limit from the `Max open files` line of `/proc/PID/limits`.
 fn parse_limits(text: &str) -> Option<Rlimit> {
     let line = text.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    let mut words = line.split_whitespace();
-    let mut limit = || match words.next()? {
+    let mut fields = line.split_whitespace();
+    let mut limit = || match fields.next()? {
         "unlimited" => Some(None),
         number => number.parse().ok().map(Some),
     };
     Some(Rlimit { current: limit()?, maximum: limit()? })
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::DescriptorLimiter as Descriptors;
 
 #[cfg(test)]
 mod tests {

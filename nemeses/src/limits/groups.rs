@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::place::{Place, places};
+use super::location::{CgroupHierarchy, mounted_hierarchies};
 use crate::{Error, Result};
 
 /// Name prefix of all cgroups that Squall creates.
@@ -24,12 +24,12 @@ const RETRY_MAX: Duration = Duration::from_millis(50);
 
 /// Time allowed for removing the cgroups of one dead owner. The kernel releases a cgroup within
 /// milliseconds of its last process exiting.
-const LEFTOVER_BOUND: Duration = Duration::from_millis(100);
+const LEFTOVER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A cgroup controller that Squall uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Controller {
+pub enum CgroupController {
     /// The `cpu` controller, which limits CPU time.
     Cpu,
     /// The `memory` controller.
@@ -39,7 +39,7 @@ pub enum Controller {
 /// The version of a cgroup hierarchy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Version {
+pub enum CgroupVersion {
     /// Version 1, with a separate hierarchy per controller.
     V1,
     /// Version 2, with a unified hierarchy.
@@ -49,9 +49,9 @@ pub enum Version {
 /// The directory of a cgroup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Folder {
+pub struct CgroupDirectory {
     /// Version of the hierarchy that contains the cgroup.
-    pub version: Version,
+    pub version: CgroupVersion,
     /// Absolute path of the directory.
     pub path: PathBuf,
 }
@@ -59,41 +59,41 @@ pub struct Folder {
 /// The cgroups of a run, by controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Groups {
+pub struct RunCgroups {
     /// The cgroup of each available controller.
-    pub folders: BTreeMap<Controller, Folder>,
+    pub folders: BTreeMap<CgroupController, CgroupDirectory>,
     /// The reason why each remaining controller is unavailable.
-    pub refused: BTreeMap<Controller, String>,
+    pub refused: BTreeMap<CgroupController, String>,
 }
 
-impl Controller {
+impl CgroupController {
     /// All supported controllers.
-    pub const ALL: [Controller; 2] = [Controller::Cpu, Controller::Memory];
+    pub const ALL: [CgroupController; 2] = [CgroupController::Cpu, CgroupController::Memory];
 
     /// Returns the controller's name in the cgroup file system.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Controller::Cpu => "cpu",
-            Controller::Memory => "memory",
+            CgroupController::Cpu => "cpu",
+            CgroupController::Memory => "memory",
         }
     }
 }
 
-impl Groups {
+impl RunCgroups {
     /// Creates the run's cgroups, owned by this process, for every available controller. Cgroups of
     /// dead owners are removed first.
     ///
     /// # Errors
     /// Only if the cgroup hierarchies cannot be read from `/proc`.
-    pub fn create(run: &str) -> Result<Groups> {
-        let (v1, v2) = (places(false)?, places(true)?);
+    pub fn create(run: &str) -> Result<RunCgroups> {
+        let (v1, v2) = (mounted_hierarchies(false)?, mounted_hierarchies(true)?);
         remove_leftovers(&v1, &v2);
         let name = format!("{PREFIX}{run}.{}", std::process::id());
-        let mut groups = Groups::default();
-        for controller in Controller::ALL {
-            match create(controller, &name, &v1, &v2) {
-                Ok(folder) => drop(groups.folders.insert(controller, folder)),
+        let mut groups = RunCgroups::default();
+        for controller in CgroupController::ALL {
+            match create_cgroup(controller, &name, &v1, &v2) {
+                Ok(dir) => drop(groups.folders.insert(controller, dir)),
                 Err(why) => drop(groups.refused.insert(controller, why)),
             }
         }
@@ -105,7 +105,7 @@ impl Groups {
     /// # Errors
     /// Only if the cgroup hierarchies cannot be read from `/proc`.
     pub fn remove_leftovers() -> Result<Vec<PathBuf>> {
-        Ok(remove_leftovers(&places(false)?, &places(true)?))
+        Ok(remove_leftovers(&mounted_hierarchies(false)?, &mounted_hierarchies(true)?))
     }
 
     /// Removes the run's cgroups and the nodes' cgroups below them, retrying busy ones until
@@ -113,31 +113,33 @@ impl Groups {
     ///
     /// # Errors
     /// If a cgroup cannot be removed; the error names it.
-    pub fn remove(&self, bound: Duration) -> Result<()> {
-        let deadline = Instant::now() + bound;
-        let paths = self.folders.values().map(|folder| &folder.path);
+    pub fn remove(&self, timeout: Duration) -> Result<()> {
+        let deadline = Instant::now() + timeout;
+        let paths = self.folders.values().map(|dir| &dir.path);
         paths.map(|path| remove_tree(path, deadline)).fold(Ok(()), Result::and)
     }
 }
 
-fn create(
-    controller: Controller,
+fn create_cgroup(
+    controller: CgroupController,
     name: &str,
-    v1: &[Place],
-    v2: &[Place],
-) -> Result<Folder, String> {
-    let has = |place: &&Place| place.controllers.split(',').any(|other| other == controller.name());
-    if let Some(place) = v1.iter().find(has) {
-        let path = place.folder.join(name);
-        make(&path)?;
-        return Ok(Folder { version: Version::V1, path });
+    v1: &[CgroupHierarchy],
+    v2: &[CgroupHierarchy],
+) -> Result<CgroupDirectory, String> {
+    let has = |hierarchy: &&CgroupHierarchy| {
+        hierarchy.controllers.split(',').any(|other| other == controller.name())
+    };
+    if let Some(hierarchy) = v1.iter().find(has) {
+        let path = hierarchy.folder.join(name);
+        ensure_directory(&path)?;
+        return Ok(CgroupDirectory { version: CgroupVersion::V1, path });
     }
     let mut why = format!("no cgroup hierarchy has the `{}` controller", controller.name());
     // In v2, only the root cgroup may contain both processes and child cgroups with controllers.
-    for parent in v2.iter().flat_map(|place| [&place.folder, &place.root]) {
+    for parent in v2.iter().flat_map(|hierarchy| [&hierarchy.folder, &hierarchy.root]) {
         match create_v2(controller, parent, name) {
             Ok(path) => {
-                return Ok(Folder { version: Version::V2, path });
+                return Ok(CgroupDirectory { version: CgroupVersion::V2, path });
             }
             Err(refused) => why = refused,
         }
@@ -145,20 +147,20 @@ fn create(
     Err(why)
 }
 
-fn create_v2(controller: Controller, parent: &Path, name: &str) -> Result<PathBuf, String> {
+fn create_v2(controller: CgroupController, parent: &Path, name: &str) -> Result<PathBuf, String> {
     let known = fs::read_to_string(parent.join("cgroup.controllers")).unwrap_or_default();
     if !known.split_whitespace().any(|known| known == controller.name()) {
         return Err(format!("no cgroup hierarchy has the `{}` controller", controller.name()));
     }
-    enable(controller, parent)?;
+    enable_controller(controller, parent)?;
     let path = parent.join(name);
-    make(&path)?;
+    ensure_directory(&path)?;
     // Enable the controller for the nodes' child cgroups.
-    enable(controller, &path).inspect_err(|_| drop(fs::remove_dir(&path)))?;
+    enable_controller(controller, &path).inspect_err(|_| drop(fs::remove_dir(&path)))?;
     Ok(path)
 }
 
-fn enable(controller: Controller, group: &Path) -> Result<(), String> {
+fn enable_controller(controller: CgroupController, group: &Path) -> Result<(), String> {
     let file = group.join("cgroup.subtree_control");
     let enabled = fs::read_to_string(&file).unwrap_or_default();
     if enabled.split_whitespace().any(|name| name == controller.name()) {
@@ -168,7 +170,7 @@ fn enable(controller: Controller, group: &Path) -> Result<(), String> {
         .map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
-fn make(path: &Path) -> Result<(), String> {
+fn ensure_directory(path: &Path) -> Result<(), String> {
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(format!("cannot create {}: {error}", path.display()))
@@ -177,24 +179,25 @@ fn make(path: &Path) -> Result<(), String> {
     }
 }
 
-fn remove_leftovers(v1: &[Place], v2: &[Place]) -> Vec<PathBuf> {
-    let parents = v1.iter().map(|place| &place.folder);
-    let parents = parents.chain(v2.iter().flat_map(|place| [&place.folder, &place.root]));
-    parents.flat_map(|parent| remove_of_the_dead(parent)).collect()
+fn remove_leftovers(v1: &[CgroupHierarchy], v2: &[CgroupHierarchy]) -> Vec<PathBuf> {
+    let parents = v1.iter().map(|hierarchy| &hierarchy.folder);
+    let parents =
+        parents.chain(v2.iter().flat_map(|hierarchy| [&hierarchy.folder, &hierarchy.root]));
+    parents.flat_map(|parent| remove_orphaned_cgroups(parent)).collect()
 }
 
-fn remove_of_the_dead(parent: &Path) -> Vec<PathBuf> {
+fn remove_orphaned_cgroups(parent: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     let dead =
-        entries.filter(|entry| entry.file_name().to_str().and_then(keeper).is_some_and(is_dead));
+        entries.filter(|entry| entry.file_name().to_str().and_then(owner_pid).is_some_and(is_dead));
     // Removal fails harmlessly if the cgroup is still in use.
     dead.map(|entry| entry.path())
-        .filter(|path| remove_tree(path, Instant::now() + LEFTOVER_BOUND).is_ok())
+        .filter(|path| remove_tree(path, Instant::now() + LEFTOVER_TIMEOUT).is_ok())
         .collect()
 }
 
 /// Parses the owner's PID from the name of a run's cgroup; `None` for other names.
-fn keeper(name: &str) -> Option<u32> {
+fn owner_pid(name: &str) -> Option<u32> {
     name.strip_prefix(PREFIX)?.rsplit_once('.')?.1.parse().ok()
 }
 
@@ -232,33 +235,40 @@ fn remove_tree(path: &Path, deadline: Instant) -> Result<()> {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CgroupController as Controller, CgroupDirectory as Folder, CgroupVersion as Version,
+    RunCgroups as Groups,
+};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_names_of_runs_tell_who_keeps_them() {
-        assert_eq!(keeper("squall-20260214T093012Z-quorum-seed7.4711"), Some(4711));
+    fn only_run_cgroup_names_have_an_owner_pid() {
+        assert_eq!(owner_pid("squall-20260214T093012Z-quorum-seed7.4711"), Some(4711));
         for other in ["squall-doctor-77", "squall-", "user.slice", "squall-x.y", "other-run.5"] {
-            assert_eq!(keeper(other), None, "{other}");
+            assert_eq!(owner_pid(other), None, "{other}");
         }
     }
 
     #[test]
-    fn the_groups_of_dead_keepers_go_and_those_of_live_ones_stay() {
+    fn removes_only_the_cgroups_of_dead_owners() {
         let parent = tempfile::tempdir().unwrap();
         let dead = parent.path().join("squall-run.4194999"); // above the kernel's largest pid, 2^22
         let live = parent.path().join(format!("squall-run.{}", std::process::id()));
         for path in [&dead.join("n1"), &live.join("n1"), &parent.path().join("other")] {
             fs::create_dir_all(path).unwrap();
         }
-        assert_eq!(remove_of_the_dead(parent.path()), [dead.as_path()]);
+        assert_eq!(remove_orphaned_cgroups(parent.path()), [dead.as_path()]);
         assert!(!dead.exists() && live.join("n1").exists() && parent.path().join("other").exists());
     }
 
     #[test]
     fn a_controller_that_no_hierarchy_has_is_refused_by_name() {
-        let why = create(Controller::Memory, "squall-x.1", &[], &[]).unwrap_err();
+        let why = create_cgroup(CgroupController::Memory, "squall-x.1", &[], &[]).unwrap_err();
         assert_eq!(why, "no cgroup hierarchy has the `memory` controller");
     }
 
@@ -266,12 +276,13 @@ mod tests {
     fn a_version_2_hierarchy_without_controllers_is_as_good_as_none() {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("cgroup.controllers"), "hugetlb\n").unwrap();
-        let place = Place {
+        let hierarchy = CgroupHierarchy {
             controllers: String::new(),
             folder: root.path().into(),
             root: root.path().into(),
         };
-        let why = create(Controller::Cpu, "squall-x.1", &[], &[place]).unwrap_err();
+        let why =
+            create_cgroup(CgroupController::Cpu, "squall-x.1", &[], &[hierarchy]).unwrap_err();
         assert_eq!(why, "no cgroup hierarchy has the `cpu` controller");
     }
 
@@ -280,7 +291,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         fs::write(root.path().join("cgroup.controllers"), "cpu memory\n").unwrap();
         fs::write(root.path().join("cgroup.subtree_control"), "cpu\n").unwrap();
-        let path = create_v2(Controller::Cpu, root.path(), "squall-x.1").unwrap();
+        let path = create_v2(CgroupController::Cpu, root.path(), "squall-x.1").unwrap();
         assert_eq!(path, root.path().join("squall-x.1"));
         assert_eq!(fs::read_to_string(path.join("cgroup.subtree_control")).unwrap(), "+cpu");
         assert_eq!(

@@ -14,32 +14,32 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use super::NodeGroup;
-use crate::patience::Patience;
+use super::NodeCgroup;
+use crate::deadline::AdaptiveDeadline;
 use crate::pidfd::Pidfd;
-use crate::process_table::processes_of;
+use crate::process_table::namespace_pids;
 use crate::{Error, Result};
 
 /// Duration of one CPU burn: three scheduler periods, so that it always covers a complete one.
-pub const BURN: Duration = Duration::from_millis(300);
+pub const BURN_DURATION: Duration = Duration::from_millis(300);
 
 /// Size of each allocation of the memory hog.
 const CHUNK_BYTES: usize = 1 << 20;
 /// How far beyond the limit the hog allocates. The cap protects the host if the limit is not
 /// enforced.
-const HOG_BEYOND_BYTES: u64 = 64 << 20;
+const HOG_EXCESS_BYTES: u64 = 64 << 20;
 /// Interval for polling the hog and the node.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The `oom_score_adj` (proc(5)) that makes the OOM killer choose a process first. Raising the
 /// score needs no privilege.
-const FIRST_TO_GO: &str = "1000";
+const OOM_SCORE_ADJ_MAX: &str = "1000";
 /// The neutral `oom_score_adj`.
-const LAST_TO_GO: &str = "0";
+const OOM_SCORE_ADJ_DEFAULT: &str = "0";
 
 /// The result of verifying a CPU limit with a burner process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Burnt {
+pub struct CpuLimitReport {
     /// With a limit, whether the kernel enforced it on the burner. Without one, whether no quota
     /// was enforced.
     pub ok: bool,
@@ -57,7 +57,7 @@ pub struct Burnt {
 /// The result of exhausting a node's memory with a hog process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Exhausted {
+pub struct OomKillReport {
     /// Whether the OOM killer ran and the node died before the timeout.
     pub ok: bool,
     /// The memory limit that was set.
@@ -72,10 +72,10 @@ pub struct Exhausted {
 ///
 /// # Errors
 /// If a cgroup cannot be joined.
-pub fn burn(doors: &[PathBuf], wall: Duration) -> Result<Duration> {
-    join(doors)?;
+pub fn burn(procs_files: &[PathBuf], duration: Duration) -> Result<Duration> {
+    join_cgroups(procs_files)?;
     let (began, mut number) = (Instant::now(), 0_u64);
-    while began.elapsed() < wall {
+    while began.elapsed() < duration {
         for _ in 0..10_000 {
             number = black_box(number.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1));
         }
@@ -88,26 +88,26 @@ pub fn burn(doors: &[PathBuf], wall: Duration) -> Result<Duration> {
 ///
 /// # Errors
 /// If a cgroup cannot be joined.
-pub fn hog(doors: &[PathBuf], bytes: u64) -> Result<()> {
+pub fn hog(procs_files: &[PathBuf], bytes: u64) -> Result<()> {
     // The hog may inherit a score as high as the node's from a shell, service or pod, and the
     // larger process would then be killed first. Lowering the score needs privilege; a failure is
     // harmless.
-    let _ = fs::write("/proc/self/oom_score_adj", LAST_TO_GO);
-    join(doors)?;
+    let _ = fs::write("/proc/self/oom_score_adj", OOM_SCORE_ADJ_DEFAULT);
+    join_cgroups(procs_files)?;
     let n_chunks = usize::try_from(bytes).unwrap_or(usize::MAX).div_ceil(CHUNK_BYTES);
     // Fill with a non-zero byte, because the kernel need not allocate zero pages.
-    let taken: Vec<Vec<u8>> = (0..n_chunks).map(|_| vec![0xa5; CHUNK_BYTES]).collect();
-    black_box(&taken);
+    let chunks: Vec<Vec<u8>> = (0..n_chunks).map(|_| vec![0xa5; CHUNK_BYTES]).collect();
+    black_box(&chunks);
     loop {
         std::thread::park();
     }
 }
 
-fn join(doors: &[PathBuf]) -> Result<()> {
-    for door in doors {
+fn join_cgroups(procs_files: &[PathBuf]) -> Result<()> {
+    for file in procs_files {
         let joined =
-            OpenOptions::new().write(true).open(door).and_then(|mut door| door.write_all(b"0"));
-        joined.map_err(Error::system(format!("join the cgroup of {}", door.display())))?;
+            OpenOptions::new().write(true).open(file).and_then(|mut file| file.write_all(b"0"));
+        joined.map_err(Error::system(format!("join the cgroup of {}", file.display())))?;
     }
     Ok(())
 }
@@ -118,30 +118,30 @@ fn join(doors: &[PathBuf]) -> Result<()> {
 ///
 /// # Errors
 /// If the burner cannot be started or prints no number, or the cgroup's statistics cannot be read.
-pub fn prove_cpu(
-    group: &NodeGroup,
+pub fn verify_cpu_limit(
+    group: &NodeCgroup,
     percent: Option<u32>,
     mut burner: impl FnMut() -> Command,
-    bound: Duration,
-) -> Result<Burnt> {
+    timeout: Duration,
+) -> Result<CpuLimitReport> {
     let began = Instant::now();
     loop {
         let (before, start) = (group.times_throttled()?, Instant::now());
         let periods_before = group.enforced_periods()?;
-        let said = burner()
+        let output = burner()
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
             .map_err(Error::system("start the CPU load process"))?;
-        let cpu_us = String::from_utf8_lossy(&said.stdout).trim().parse();
+        let cpu_us = String::from_utf8_lossy(&output.stdout).trim().parse();
         let cpu_us: u64 = cpu_us.map_err(|_| {
             Error::Unusable(format!(
                 "the CPU load process ended with {} and did not report its CPU time",
-                said.status
+                output.status
             ))
         })?;
         let throttled = group.times_throttled()?.saturating_sub(before);
-        let wall_us = us(start.elapsed());
+        let wall_us = to_micros(start.elapsed());
         // A busy machine may give the group less than its quota. It is then never throttled, but the
         // kernel still counts the periods in which it enforces the quota.
         let is_enforced = group.enforced_periods()? > periods_before;
@@ -152,8 +152,8 @@ pub fn prove_cpu(
             }
             None => throttled == 0 && !is_enforced,
         };
-        if ok || began.elapsed() >= bound {
-            return Ok(Burnt { ok, percent, throttled, cpu_us, wall_us });
+        if ok || began.elapsed() >= timeout {
+            return Ok(CpuLimitReport { ok, percent, throttled, cpu_us, wall_us });
         }
     }
 }
@@ -165,31 +165,31 @@ pub fn prove_cpu(
 /// # Errors
 /// If the limit cannot be set, the hog cannot be started, or the cgroup's statistics cannot be
 /// read.
-pub fn exhaust(
-    group: &NodeGroup,
+pub fn exhaust_memory(
+    group: &NodeCgroup,
     spare_kib: u32,
     init_pid: u32,
     mut hog: impl FnMut(u64) -> Command,
-    bound: Duration,
-) -> Result<Exhausted> {
-    let (began, limit) = (Instant::now(), Patience::of_all(bound));
+    timeout: Duration,
+) -> Result<OomKillReport> {
+    let (began, deadline) = (Instant::now(), AdaptiveDeadline::for_process_tree(timeout));
     let before = group.times_out_of_memory()?;
     let limit_bytes = group.limit_memory(Some(spare_kib))?.unwrap_or_default();
     let mut dead = false;
-    while !dead && !limit.is_over() {
-        let mut running = hog(limit_bytes + HOG_BEYOND_BYTES)
+    while !dead && !deadline.is_over() {
+        let mut running = hog(limit_bytes + HOG_EXCESS_BYTES)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()
             .map_err(Error::system("start the memory load process"))?;
         // If the OOM killer kills the hog instead, the outer loop starts another.
-        while !dead && !limit.is_over() && matches!(running.try_wait(), Ok(None)) {
-            for pid in processes_of(init_pid)? {
+        while !dead && !deadline.is_over() && matches!(running.try_wait(), Ok(None)) {
+            for pid in namespace_pids(init_pid)? {
                 // Ignore errors: the process may have just exited.
-                let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), FIRST_TO_GO);
+                let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), OOM_SCORE_ADJ_MAX);
             }
             dead = match Pidfd::open(init_pid)? {
-                Some(init) => init.wait_until_dead(LOOK)?,
+                Some(init) => init.wait_until_dead(POLL_INTERVAL)?,
                 None => true,
             };
         }
@@ -198,14 +198,21 @@ pub fn exhaust(
         running.wait().map_err(Error::system("wait for the memory load process"))?;
     }
     let oom_kills = group.times_out_of_memory()?.saturating_sub(before);
-    Ok(Exhausted {
+    Ok(OomKillReport {
         ok: dead && oom_kills > 0,
         limit_bytes,
         oom_kills,
-        duration_us: us(began.elapsed()),
+        duration_us: to_micros(began.elapsed()),
     })
 }
 
-fn us(duration: Duration) -> u64 {
+fn to_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    BURN_DURATION as BURN, CpuLimitReport as Burnt, OomKillReport as Exhausted,
+    exhaust_memory as exhaust, verify_cpu_limit as prove_cpu,
+};

@@ -18,11 +18,11 @@
 pub mod descriptors;
 pub mod groups;
 pub mod load;
+pub mod location;
 pub mod node;
-pub mod place;
 
-pub use groups::{Controller, Folder, Groups, Version};
-pub use node::NodeGroup;
+pub use groups::{CgroupController, CgroupDirectory, CgroupVersion, RunCgroups};
+pub use node::NodeCgroup;
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ use crate::compose::Compose;
 /// The resource limits of a node; the default is unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Limits {
+pub struct ResourceLimits {
     /// CPU time, in percent of one CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu_percent: Option<u32>,
@@ -45,32 +45,40 @@ pub struct Limits {
 
 /// A node's resource limits before and after a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Relimited {
+pub struct LimitsChange {
     /// The limits before the change.
-    pub before: Limits,
+    pub before: ResourceLimits,
     /// The limits after the change.
-    pub now: Limits,
+    pub now: ResourceLimits,
 }
 
-impl Compose for Limits {
-    fn and(&mut self, other: &Limits) {
-        self.cpu_percent = tighter(self.cpu_percent, other.cpu_percent);
-        self.spare_memory_kib = tighter(self.spare_memory_kib, other.spare_memory_kib);
-        self.spare_descriptors = tighter(self.spare_descriptors, other.spare_descriptors);
+impl Compose for ResourceLimits {
+    fn and(&mut self, other: &ResourceLimits) {
+        self.cpu_percent = tighter_limit(self.cpu_percent, other.cpu_percent);
+        self.spare_memory_kib = tighter_limit(self.spare_memory_kib, other.spare_memory_kib);
+        self.spare_descriptors = tighter_limit(self.spare_descriptors, other.spare_descriptors);
     }
 }
 
-fn tighter(one: Option<u32>, other: Option<u32>) -> Option<u32> {
+fn tighter_limit(one: Option<u32>, other: Option<u32>) -> Option<u32> {
     one.into_iter().chain(other).min()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CgroupController as Controller, CgroupDirectory as Folder, CgroupVersion as Version,
+    LimitsChange as Relimited, NodeCgroup as NodeGroup, ResourceLimits as Limits,
+    RunCgroups as Groups, location as place,
+};
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn of_two_limits_the_tighter_holds_and_none_is_no_limit() {
-        let cpu = |cpu_percent| Limits { cpu_percent, ..Limits::default() };
+    fn composing_limits_keeps_the_tighter() {
+        let cpu = |cpu_percent| ResourceLimits { cpu_percent, ..ResourceLimits::default() };
         for (one, other, both) in [
             (Some(5), Some(3), Some(3)),
             (Some(5), None, Some(5)),

@@ -6,12 +6,12 @@
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd};
 
-use super::socket::{CREATE, EXCLUSIVE, Netlink};
-use super::wire::Message;
+use super::socket::{CREATE, EXCLUSIVE, NetlinkSocket};
+use super::wire::NetlinkMessage;
 use crate::{Error, Result, netns};
 
 /// Size of `struct ifinfomsg`.
-const LINK_PART: usize = 16;
+const IFINFOMSG_BYTES: usize = 16;
 const UP: u32 = libc::IFF_UP as u32;
 const INFO_KIND: u16 = 1;
 const INFO_DATA: u16 = 2;
@@ -19,20 +19,20 @@ const VETH_PEER: u16 = 1;
 const ON_LINK: u32 = 4;
 const ANY_INDEX: u32 = 0;
 /// `IFLA_GSO_MAX_SEGS` from linux/if_link.h; the kernel's default value is `GSO_MAX_SEGS`.
-const ATTRIBUTE_LARGE_SEND: u16 = 40;
-const LARGE_SEND_PACKETS: u32 = 65_535;
+const IFLA_GSO_MAX_SEGS: u16 = 40;
+const GSO_MAX_SEGS: u32 = 65_535;
 /// `IFNAMSIZ` without the terminating NUL.
 const NAME_BYTES_MAX: usize = 15;
 
-impl Netlink {
+impl NetlinkSocket {
     /// Returns the index of the network interface called `name`.
     ///
     /// # Errors
     /// If this namespace has no such interface.
     pub fn index(&mut self, name: &str) -> Result<u32> {
-        check_name(name)?;
-        let request = Message::new(libc::RTM_GETLINK, 0)
-            .fixed(&link(ANY_INDEX, 0, 0))
+        check_interface_name(name)?;
+        let request = NetlinkMessage::new(libc::RTM_GETLINK, 0)
+            .fixed(&encode_ifinfomsg(ANY_INDEX, 0, 0))
             .text(libc::IFLA_IFNAME, name);
         let replies = self.request(&format!("find the network interface `{name}`"), request)?;
         let index = replies
@@ -53,16 +53,16 @@ impl Netlink {
     /// # Errors
     /// If a name is in use or too long, or the kernel lacks veth support.
     pub fn add_veth(&mut self, name: &str, peer: &str, namespace: impl AsFd) -> Result<()> {
-        check_name(name)?;
-        check_name(peer)?;
+        check_interface_name(name)?;
+        check_interface_name(peer)?;
         let namespace = namespace.as_fd().as_raw_fd().cast_unsigned();
-        let request = Message::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE)
-            .fixed(&link(ANY_INDEX, UP, UP))
+        let request = NetlinkMessage::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE)
+            .fixed(&encode_ifinfomsg(ANY_INDEX, UP, UP))
             .text(libc::IFLA_IFNAME, name)
             .nest(libc::IFLA_LINKINFO, |info| {
                 info.text(INFO_KIND, "veth").nest(INFO_DATA, |data| {
                     data.nest(VETH_PEER, |end| {
-                        end.fixed(&link(ANY_INDEX, 0, 0))
+                        end.fixed(&encode_ifinfomsg(ANY_INDEX, 0, 0))
                             .text(libc::IFLA_IFNAME, peer)
                             .u32(libc::IFLA_NET_NS_FD, namespace)
                     })
@@ -77,8 +77,11 @@ impl Netlink {
     /// # Errors
     /// If the kernel refuses.
     pub fn set_link(&mut self, index: u32, up: bool) -> Result<()> {
-        let request =
-            Message::new(libc::RTM_NEWLINK, 0).fixed(&link(index, if up { UP } else { 0 }, UP));
+        let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0).fixed(&encode_ifinfomsg(
+            index,
+            if up { UP } else { 0 },
+            UP,
+        ));
         self.request(
             &format!("set network interface {index} {}", if up { "up" } else { "down" }),
             request,
@@ -91,8 +94,8 @@ impl Netlink {
     /// # Errors
     /// If the kernel refuses.
     pub fn set_queue_length(&mut self, index: u32, n_packets: u32) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWLINK, 0)
-            .fixed(&link(index, 0, 0))
+        let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0)
+            .fixed(&encode_ifinfomsg(index, 0, 0))
             .u32(libc::IFLA_TXQLEN, n_packets);
         self.request(
             &format!("set the queue length of network interface {index} to {n_packets} packets"),
@@ -106,11 +109,11 @@ impl Netlink {
     ///
     /// # Errors
     /// If the kernel refuses; this needs Linux 4.16 or later.
-    pub fn set_large_sends(&mut self, index: u32, allowed: bool) -> Result<()> {
-        let packets = if allowed { LARGE_SEND_PACKETS } else { 1 };
-        let request = Message::new(libc::RTM_NEWLINK, 0)
-            .fixed(&link(index, 0, 0))
-            .u32(ATTRIBUTE_LARGE_SEND, packets);
+    pub fn set_segmentation_offload(&mut self, index: u32, enabled: bool) -> Result<()> {
+        let packets = if enabled { GSO_MAX_SEGS } else { 1 };
+        let request = NetlinkMessage::new(libc::RTM_NEWLINK, 0)
+            .fixed(&encode_ifinfomsg(index, 0, 0))
+            .u32(IFLA_GSO_MAX_SEGS, packets);
         self.request(&format!("set the segmentation offload limit of network interface {index} to {packets} packets"), request)?;
         Ok(())
     }
@@ -121,7 +124,7 @@ impl Netlink {
     /// If the interface does not exist or already has the address.
     pub fn add_address(&mut self, index: u32, address: Ipv4Addr, prefix_bits: u8) -> Result<()> {
         let [i0, i1, i2, i3] = index.to_ne_bytes();
-        let request = Message::new(libc::RTM_NEWADDR, CREATE | EXCLUSIVE)
+        let request = NetlinkMessage::new(libc::RTM_NEWADDR, CREATE | EXCLUSIVE)
             .fixed(&[libc::AF_INET as u8, prefix_bits, 0, libc::RT_SCOPE_UNIVERSE, i0, i1, i2, i3])
             .address(libc::IFA_LOCAL, address)
             .address(libc::IFA_ADDRESS, address);
@@ -137,8 +140,8 @@ impl Netlink {
     /// # Errors
     /// If the route already exists, or the interface is down.
     pub fn add_host_route(&mut self, host: Ipv4Addr, index: u32) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
-            .fixed(&route(32, libc::RT_SCOPE_LINK, 0))
+        let request = NetlinkMessage::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
+            .fixed(&encode_rtmsg(32, libc::RT_SCOPE_LINK, 0))
             .address(libc::RTA_DST, host)
             .u32(libc::RTA_OIF, index);
         self.request(&format!("add a route to {host} on network interface {index}"), request)?;
@@ -155,8 +158,8 @@ impl Netlink {
         gateway: Ipv4Addr,
         index: u32,
     ) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
-            .fixed(&route(bits, libc::RT_SCOPE_UNIVERSE, ON_LINK))
+        let request = NetlinkMessage::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
+            .fixed(&encode_rtmsg(bits, libc::RT_SCOPE_UNIVERSE, ON_LINK))
             .address(libc::RTA_DST, network)
             .address(libc::RTA_GATEWAY, gateway)
             .u32(libc::RTA_OIF, index);
@@ -173,7 +176,7 @@ impl Netlink {
     ///
     /// # Errors
     /// If creating the pair, an address or a route fails.
-    pub fn add_arm(
+    pub fn attach_namespace(
         &mut self,
         interface: &str,
         namespace: impl AsFd,
@@ -185,7 +188,7 @@ impl Netlink {
         self.add_address(index, gateway, 32)?;
         self.add_host_route(address, index)?;
         netns::in_namespace(namespace, || -> Result<()> {
-            let mut inside = Netlink::open()?;
+            let mut inside = NetlinkSocket::open()?;
             let (loopback, eth0) = (inside.index("lo")?, inside.index("eth0")?);
             inside.set_link(loopback, true)?;
             inside.set_link(eth0, true)?;
@@ -199,8 +202,8 @@ impl Netlink {
     /// # Errors
     /// If a default route already exists, or the interface is down.
     pub fn add_default_route(&mut self, gateway: Ipv4Addr, index: u32) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
-            .fixed(&route(0, libc::RT_SCOPE_UNIVERSE, ON_LINK))
+        let request = NetlinkMessage::new(libc::RTM_NEWROUTE, CREATE | EXCLUSIVE)
+            .fixed(&encode_rtmsg(0, libc::RT_SCOPE_UNIVERSE, ON_LINK))
             .address(libc::RTA_GATEWAY, gateway)
             .u32(libc::RTA_OIF, index);
         self.request(
@@ -212,8 +215,8 @@ impl Netlink {
 }
 
 /// Encodes a `struct ifinfomsg`: family, padding, type, index, flags and change mask.
-pub(super) fn link(index: u32, flags: u32, change: u32) -> [u8; LINK_PART] {
-    let mut part = [0; LINK_PART];
+pub(super) fn encode_ifinfomsg(index: u32, flags: u32, change: u32) -> [u8; IFINFOMSG_BYTES] {
+    let mut part = [0; IFINFOMSG_BYTES];
     part[4..8].copy_from_slice(&index.to_ne_bytes());
     part[8..12].copy_from_slice(&flags.to_ne_bytes());
     part[12..16].copy_from_slice(&change.to_ne_bytes());
@@ -222,7 +225,7 @@ pub(super) fn link(index: u32, flags: u32, change: u32) -> [u8; LINK_PART] {
 
 /// Encodes a `struct rtmsg`: family, destination and source prefix lengths, TOS, table, protocol,
 /// scope, type and flags.
-fn route(destination_bits: u8, scope: u8, flags: u32) -> [u8; 12] {
+fn encode_rtmsg(destination_bits: u8, scope: u8, flags: u32) -> [u8; 12] {
     let [f0, f1, f2, f3] = flags.to_ne_bytes();
     let inet = libc::AF_INET as u8;
     [
@@ -241,7 +244,7 @@ fn route(destination_bits: u8, scope: u8, flags: u32) -> [u8; 12] {
     ]
 }
 
-pub(super) fn check_name(name: &str) -> Result<()> {
+pub(super) fn check_interface_name(name: &str) -> Result<()> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains('\0') {
         return Err(Error::Unusable(format!(
             "the network interface name {name:?} must be 1 to {NAME_BYTES_MAX} bytes long"
@@ -256,9 +259,9 @@ mod tests {
 
     #[test]
     fn refuses_a_link_name_that_the_kernel_would_cut() {
-        assert!(check_name("v-n1").is_ok());
+        assert!(check_interface_name("v-n1").is_ok());
         for name in ["", "a-name-of-16-byte", "a\0b"] {
-            assert!(check_name(name).is_err(), "{name:?}");
+            assert!(check_interface_name(name).is_err(), "{name:?}");
         }
     }
 }

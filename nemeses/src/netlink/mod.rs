@@ -18,4 +18,8 @@ pub mod socket;
 pub mod traffic;
 pub mod wire;
 
-pub use socket::Netlink;
+pub use socket::NetlinkSocket;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NetlinkSocket as Netlink;

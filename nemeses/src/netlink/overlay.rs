@@ -7,9 +7,9 @@
 
 use std::net::Ipv4Addr;
 
-use super::links::{check_name, link};
-use super::socket::{CREATE, EXCLUSIVE, Netlink};
-use super::wire::Message;
+use super::links::{check_interface_name, encode_ifinfomsg};
+use super::socket::{CREATE, EXCLUSIVE, NetlinkSocket};
+use super::wire::NetlinkMessage;
 use crate::Result;
 
 /// UDP port of VXLAN (RFC 7348, section 8).
@@ -31,14 +31,14 @@ const NEIGHBOUR_MAC: u16 = 2;
 
 /// The addresses of one VXLAN tunnel endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OverlayEnd {
+pub struct OverlayEndpoint {
     /// The endpoint's address in the overlay network.
     pub address: Ipv4Addr,
     /// The endpoint's address in the underlay network.
     pub underlay: Ipv4Addr,
 }
 
-impl OverlayEnd {
+impl OverlayEndpoint {
     /// Returns a locally administered MAC address derived from the overlay address.
     fn mac(self) -> [u8; 6] {
         let [a, b, c, d] = self.address.octets();
@@ -46,7 +46,7 @@ impl OverlayEnd {
     }
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Creates a VXLAN device on the interface `underlay_index`, brings it up, assigns its address
     /// with the prefix length `bits` and adds the peers.
     ///
@@ -55,22 +55,22 @@ impl Netlink {
     pub fn add_vxlan(
         &mut self,
         name: &str,
-        below: u32,
+        underlay_index: u32,
         id: u32,
-        (own, bits): (OverlayEnd, u8),
-        peers: &[OverlayEnd],
+        (local, bits): (OverlayEndpoint, u8),
+        peers: &[OverlayEndpoint],
     ) -> Result<()> {
-        check_name(name)?;
-        let request = Message::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE)
-            .fixed(&link(0, 0, 0))
+        check_interface_name(name)?;
+        let request = NetlinkMessage::new(libc::RTM_NEWLINK, CREATE | EXCLUSIVE)
+            .fixed(&encode_ifinfomsg(0, 0, 0))
             .text(libc::IFLA_IFNAME, name)
-            .attribute(libc::IFLA_ADDRESS, &own.mac())
+            .attribute(libc::IFLA_ADDRESS, &local.mac())
             .u32(libc::IFLA_MTU, VXLAN_MTU)
             .nest(libc::IFLA_LINKINFO, |info| {
                 info.text(INFO_KIND, "vxlan").nest(INFO_DATA, |data| {
                     data.u32(VXLAN_ID, id)
-                        .u32(VXLAN_LINK, below)
-                        .address(VXLAN_LOCAL, own.underlay)
+                        .u32(VXLAN_LINK, underlay_index)
+                        .address(VXLAN_LOCAL, local.underlay)
                         .attribute(VXLAN_LEARNING, &[0])
                         .attribute(VXLAN_DESTINATION_PORT, &VXLAN_PORT.to_be_bytes())
                 })
@@ -78,31 +78,35 @@ impl Netlink {
         self.request(&format!("create the VXLAN device `{name}`"), request)?;
         let index = self.index(name)?;
         self.set_link(index, true)?;
-        self.add_address(index, own.address, bits)?;
+        self.add_address(index, local.address, bits)?;
         peers.iter().try_for_each(|peer| self.add_peer(index, *peer))
     }
 
     /// Adds a peer's neighbour entry (address to MAC) and forwarding entry (MAC to underlay
     /// address).
-    fn add_peer(&mut self, index: u32, peer: OverlayEnd) -> Result<()> {
+    fn add_peer(&mut self, index: u32, peer: OverlayEndpoint) -> Result<()> {
         let neighbour = |family: i32, flags: u8| -> [u8; 12] {
             let [i0, i1, i2, i3] = index.to_ne_bytes();
             let [s0, s1] = PERMANENT.to_ne_bytes();
             [family as u8, 0, 0, 0, i0, i1, i2, i3, s0, s1, flags, 0]
         };
-        let address = Message::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
+        let address = NetlinkMessage::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
             .fixed(&neighbour(libc::AF_INET, 0))
             .address(NEIGHBOUR_DESTINATION, peer.address)
             .attribute(NEIGHBOUR_MAC, &peer.mac());
         self.request(&format!("add a neighbour entry for {}", peer.address), address)?;
-        let place = Message::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
+        let forwarding = NetlinkMessage::new(libc::RTM_NEWNEIGH, CREATE | EXCLUSIVE)
             .fixed(&neighbour(libc::AF_BRIDGE, FLAG_SELF))
             .address(NEIGHBOUR_DESTINATION, peer.underlay)
             .attribute(NEIGHBOUR_MAC, &peer.mac());
         self.request(
             &format!("add a VXLAN forwarding entry for {} via {}", peer.address, peer.underlay),
-            place,
+            forwarding,
         )?;
         Ok(())
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::OverlayEndpoint as OverlayEnd;

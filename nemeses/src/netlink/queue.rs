@@ -6,15 +6,15 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 
-use super::socket::Netlink;
-use super::wire::Message;
+use super::socket::NetlinkSocket;
+use super::wire::NetlinkMessage;
 use crate::Result;
 
 const SUBSYSTEM: u16 = 3;
 const PACKET: u16 = 0;
 const VERDICT: u16 = 1;
 const CONFIGURE: u16 = 2;
-const HEADER: usize = 4;
+const HEADER_BYTES: usize = 4;
 
 const CONFIGURE_COMMAND: u16 = 1;
 const CONFIGURE_COPY: u16 = 2;
@@ -36,13 +36,13 @@ const BYTES_MAX: u32 = 65_535;
 /// A netfilter queue, bound in the network namespace in which it was opened.
 #[derive(Debug)]
 pub struct PacketQueue {
-    netlink: Netlink,
+    netlink: NetlinkSocket,
     number: u16,
 }
 
 /// A packet that awaits its NFQUEUE verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Queued {
+pub struct NfqueuePacket {
     /// The ID that the kernel assigned to the packet.
     pub id: u32,
     /// The IP packet.
@@ -55,16 +55,16 @@ impl PacketQueue {
     /// # Errors
     /// If the kernel lacks NFQUEUE, or another program has bound this queue.
     pub fn open(number: u16) -> Result<PacketQueue> {
-        let mut netlink = Netlink::open_netfilter()?;
+        let mut netlink = NetlinkSocket::open_netfilter()?;
         let copy = [&BYTES_MAX.to_be_bytes()[..], &[COPY_PACKET]].concat();
         // The kernel ignores the command's protocol family since Linux 3.8.
-        let bind = message(CONFIGURE, number).attribute(CONFIGURE_COMMAND, &[BIND, 0, 0, 0]);
+        let bind = queue_message(CONFIGURE, number).attribute(CONFIGURE_COMMAND, &[BIND, 0, 0, 0]);
         netlink.request(&format!("bind packet queue {number}"), bind)?;
-        let parameters = message(CONFIGURE, number)
+        let parameters = queue_message(CONFIGURE, number)
             .attribute(CONFIGURE_COPY, &copy)
             .be32(CONFIGURE_LENGTH, PACKETS_MAX);
         netlink.request(&format!("set up packet queue {number}"), parameters)?;
-        netlink.stream()?;
+        netlink.ignore_overruns()?;
         Ok(PacketQueue { netlink, number })
     }
 
@@ -72,14 +72,14 @@ impl PacketQueue {
     ///
     /// # Errors
     /// If the socket fails.
-    pub fn receive(&mut self) -> Result<Vec<Queued>> {
+    pub fn receive(&mut self) -> Result<Vec<NfqueuePacket>> {
         let replies = self.netlink.receive("receive queued packets")?;
         let packets = replies.iter().filter(|reply| reply.kind == SUBSYSTEM << 8 | PACKET);
         Ok(packets
             .filter_map(|reply| {
-                let attributes = reply.attributes(HEADER);
+                let attributes = reply.attributes(HEADER_BYTES);
                 let id = attributes.clone().find(PACKET_HEADER)?.first_chunk::<4>()?;
-                Some(Queued {
+                Some(NfqueuePacket {
                     id: u32::from_be_bytes(*id),
                     packet: attributes.find(PAYLOAD)?.to_vec(),
                 })
@@ -92,12 +92,12 @@ impl PacketQueue {
     /// # Errors
     /// If the socket fails.
     pub fn pass(&mut self, id: u32, changed: Option<&[u8]>) -> Result<()> {
-        let verdict = verdict(self.number, id, ACCEPT);
+        let verdict = verdict_message(self.number, id, ACCEPT);
         let verdict = match changed {
             Some(packet) => verdict.attribute(PAYLOAD, packet),
             None => verdict,
         };
-        self.netlink.tell("release a queued packet", verdict)
+        self.netlink.send_unacknowledged("release a queued packet", verdict)
     }
 
     /// Drops a packet.
@@ -105,7 +105,8 @@ impl PacketQueue {
     /// # Errors
     /// If the socket fails.
     pub fn drop(&mut self, id: u32) -> Result<()> {
-        self.netlink.tell("drop a queued packet", verdict(self.number, id, DROP))
+        self.netlink
+            .send_unacknowledged("drop a queued packet", verdict_message(self.number, id, DROP))
     }
 }
 
@@ -116,12 +117,16 @@ impl AsFd for PacketQueue {
 }
 
 /// Starts a queue message with its `struct nfgenmsg`: family, version and big-endian queue number.
-fn message(kind: u16, number: u16) -> Message {
+fn queue_message(kind: u16, number: u16) -> NetlinkMessage {
     let [high, low] = number.to_be_bytes();
-    Message::new(SUBSYSTEM << 8 | kind, 0).fixed(&[libc::AF_UNSPEC as u8, 0, high, low])
+    NetlinkMessage::new(SUBSYSTEM << 8 | kind, 0).fixed(&[libc::AF_UNSPEC as u8, 0, high, low])
 }
 
-fn verdict(number: u16, id: u32, verdict: u32) -> Message {
+fn verdict_message(number: u16, id: u32, verdict: u32) -> NetlinkMessage {
     let header = [verdict.to_be_bytes(), id.to_be_bytes()].concat();
-    message(VERDICT, number).attribute(VERDICT_HEADER, &header)
+    queue_message(VERDICT, number).attribute(VERDICT_HEADER, &header)
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NfqueuePacket as Queued;

@@ -13,7 +13,7 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
-use super::wire::{self, HEADER, Message, Reply};
+use super::wire::{self, HEADER_BYTES, NetlinkMessage, NetlinkReply};
 use crate::{Error, Result};
 
 const KIND_ERROR: u16 = libc::NLMSG_ERROR as u16;
@@ -31,7 +31,7 @@ const ATTRIBUTE_TEXT: u16 = 1;
 
 /// Receive timeout. Replies are ready when `send` returns, so a timeout means that one was dropped
 /// for lack of buffer space.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Socket buffer size, enough for one batch with the rules of a hundred nodes (about 200 bytes per
 /// directed link) and the replies.
@@ -39,7 +39,7 @@ const BUFFER_BYTES: usize = 4 << 20;
 
 /// Size of the buffer for one read. Dumps arrive in datagrams of at most 32 KiB (`NLMSG_GOODSIZE`
 /// and the kernel's limit for dumps).
-const PIECE_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// Requests large socket buffers. Only real root may exceed the system limit; other users get at
 /// most that limit. A batch that does not fit is rejected as a whole, with an explicit error.
@@ -54,7 +54,7 @@ fn grow_buffers(socket: &OwnedFd) {
 
 /// Enables a `SOL_NETLINK` socket option, for which neither `nix` nor `rustix` has a wrapper.
 #[allow(unsafe_code, reason = "setsockopt of an option without a safe wrapper")]
-fn enable(socket: &OwnedFd, option: libc::c_int) -> nix::Result<()> {
+fn enable_option(socket: &OwnedFd, option: libc::c_int) -> nix::Result<()> {
     let on: libc::c_int = 1;
     // SAFETY: the descriptor is open for the length of the call, and the kernel reads
     // `size_of::<c_int>()` bytes from a local of that type.
@@ -72,29 +72,29 @@ fn enable(socket: &OwnedFd, option: libc::c_int) -> nix::Result<()> {
 
 /// A netlink socket in one network namespace.
 #[derive(Debug)]
-pub struct Netlink {
+pub struct NetlinkSocket {
     socket: OwnedFd,
     sequence: u32,
 }
 
-impl Netlink {
+impl NetlinkSocket {
     /// Opens rtnetlink (links, addresses, routes, rules) in the calling thread's network namespace.
     ///
     /// # Errors
     /// If the socket cannot be created.
-    pub fn open() -> Result<Netlink> {
-        Netlink::open_protocol(SockProtocol::NetlinkRoute, "rtnetlink")
+    pub fn open() -> Result<NetlinkSocket> {
+        NetlinkSocket::open_protocol(SockProtocol::NetlinkRoute, "rtnetlink")
     }
 
     /// Opens nfnetlink (nftables) in the calling thread's network namespace.
     ///
     /// # Errors
     /// If the kernel lacks netfilter, or the socket cannot be created.
-    pub fn open_netfilter() -> Result<Netlink> {
-        Netlink::open_protocol(SockProtocol::NetlinkNetFilter, "nfnetlink")
+    pub fn open_netfilter() -> Result<NetlinkSocket> {
+        NetlinkSocket::open_protocol(SockProtocol::NetlinkNetFilter, "nfnetlink")
     }
 
-    fn open_protocol(protocol: SockProtocol, name: &str) -> Result<Netlink> {
+    fn open_protocol(protocol: SockProtocol, name: &str) -> Result<NetlinkSocket> {
         let open = || -> nix::Result<OwnedFd> {
             let socket = socket::socket(
                 AddressFamily::Netlink,
@@ -106,14 +106,14 @@ impl Netlink {
             socket::setsockopt(
                 &socket,
                 sockopt::ReceiveTimeout,
-                &TimeVal::new(ANSWER_LIMIT.as_secs().cast_signed(), 0),
+                &TimeVal::new(REPLY_TIMEOUT.as_secs().cast_signed(), 0),
             )?;
-            enable(&socket, libc::NETLINK_CAP_ACK)?;
-            enable(&socket, libc::NETLINK_EXT_ACK)?;
+            enable_option(&socket, libc::NETLINK_CAP_ACK)?;
+            enable_option(&socket, libc::NETLINK_EXT_ACK)?;
             grow_buffers(&socket);
             Ok(socket)
         };
-        Ok(Netlink {
+        Ok(NetlinkSocket {
             socket: open().map_err(Error::system(format!("open a {name} socket")))?,
             sequence: 0,
         })
@@ -125,8 +125,8 @@ impl Netlink {
     /// # Errors
     /// [`Error::Refused`], with the kernel's message if it sent one, or [`Error::System`] if the
     /// socket fails.
-    pub fn request(&mut self, what: &str, message: Message) -> Result<Vec<Reply>> {
-        self.batch(what, vec![message])
+    pub fn request(&mut self, action: &str, message: NetlinkMessage) -> Result<Vec<NetlinkReply>> {
+        self.batch(action, vec![message])
     }
 
     /// Sends several requests in one datagram, waits for the last one's acknowledgement and returns
@@ -137,87 +137,100 @@ impl Netlink {
     ///
     /// # Errors
     /// The first error, as in [`NetlinkSocket::request`].
-    pub fn batch(&mut self, what: &str, messages: Vec<Message>) -> Result<Vec<Reply>> {
+    pub fn batch(
+        &mut self,
+        action: &str,
+        messages: Vec<NetlinkMessage>,
+    ) -> Result<Vec<NetlinkReply>> {
         let last = messages.len().saturating_sub(1);
-        self.batch_acknowledged_at(what, messages, last)
+        self.batch_acknowledged_at(action, messages, last)
     }
 
     /// Like [`NetlinkSocket::batch`], but requests the acknowledgement of message `ack_index`,
     /// because the end of an nftables batch is not acknowledged.
     pub(crate) fn batch_acknowledged_at(
         &mut self,
-        what: &str,
-        messages: Vec<Message>,
-        at: usize,
-    ) -> Result<Vec<Reply>> {
+        action: &str,
+        messages: Vec<NetlinkMessage>,
+        ack_index: usize,
+    ) -> Result<Vec<NetlinkReply>> {
         let mut datagram = Vec::new();
         let first = self.sequence.wrapping_add(1);
         let mut awaited = first;
-        for (place, message) in messages.into_iter().enumerate() {
+        for (index, message) in messages.into_iter().enumerate() {
             self.sequence = self.sequence.wrapping_add(1);
             let dump = message.flags() & DUMP == DUMP;
-            if place == at {
+            if index == ack_index {
                 awaited = self.sequence;
             }
-            let acknowledge = if place == at && !dump { ACK } else { 0 };
+            let acknowledge = if index == ack_index && !dump { ACK } else { 0 };
             datagram.extend_from_slice(&message.finish(REQUEST | acknowledge, self.sequence));
         }
         socket::send(self.socket.as_raw_fd(), &datagram, MsgFlags::empty())
-            .map_err(Error::system(format!("send the request to {what}")))?;
-        self.answers(what, first, awaited)
+            .map_err(Error::system(format!("send the request to {action}")))?;
+        self.read_replies(action, first, awaited)
     }
 
     /// Prepares the socket for unsolicited messages, so that a buffer overrun is not an error.
-    pub(crate) fn stream(&self) -> Result<()> {
-        enable(&self.socket, libc::NETLINK_NO_ENOBUFS)
+    pub(crate) fn ignore_overruns(&self) -> Result<()> {
+        enable_option(&self.socket, libc::NETLINK_NO_ENOBUFS)
             .map_err(Error::system("disable overflow errors on a netlink socket"))
     }
 
     /// Returns the unsolicited messages that are ready, without blocking.
-    pub(crate) fn receive(&mut self, what: &str) -> Result<Vec<Reply>> {
-        let mut piece = vec![0; PIECE_BYTES + PIECE_BYTES];
-        match socket::recv(self.socket.as_raw_fd(), &mut piece, MsgFlags::MSG_DONTWAIT) {
-            Ok(length) => Ok(wire::messages(&piece[..length])),
+    pub(crate) fn receive(&mut self, action: &str) -> Result<Vec<NetlinkReply>> {
+        let mut buffer = vec![0; READ_BUFFER_BYTES + READ_BUFFER_BYTES];
+        match socket::recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::MSG_DONTWAIT) {
+            Ok(length) => Ok(wire::messages(&buffer[..length])),
             Err(nix::Error::EAGAIN | nix::Error::EINTR) => Ok(Vec::new()),
-            Err(error) => Err(Error::system(what)(error)),
+            Err(error) => Err(Error::system(action)(error)),
         }
     }
 
     /// Sends a message without requesting an acknowledgement; the kernel replies only on error.
-    pub(crate) fn tell(&mut self, what: &str, message: Message) -> Result<()> {
+    pub(crate) fn send_unacknowledged(
+        &mut self,
+        action: &str,
+        message: NetlinkMessage,
+    ) -> Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
         let datagram = message.finish(REQUEST, self.sequence);
         socket::send(self.socket.as_raw_fd(), &datagram, MsgFlags::empty())
-            .map_err(Error::system(what))?;
+            .map_err(Error::system(action))?;
         Ok(())
     }
 
     /// Reads replies until the acknowledgement or end of dump with the sequence number `awaited`.
     /// Replies before `first` are left over from a failed request and are skipped.
-    fn answers(&mut self, what: &str, first: u32, awaited: u32) -> Result<Vec<Reply>> {
+    fn read_replies(
+        &mut self,
+        action: &str,
+        first: u32,
+        awaited: u32,
+    ) -> Result<Vec<NetlinkReply>> {
         let mut replies = Vec::new();
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
         loop {
-            let length = match socket::recv(self.socket.as_raw_fd(), &mut piece, MsgFlags::empty())
+            let length = match socket::recv(self.socket.as_raw_fd(), &mut buffer, MsgFlags::empty())
             {
                 Err(nix::Error::EINTR) => continue,
                 Err(nix::Error::EAGAIN) => {
                     return Err(Error::Late {
-                        what: format!("the kernel's response to the request to {what}"),
-                        limit_ms: ANSWER_LIMIT.as_millis() as u64,
+                        what: format!("the kernel's response to the request to {action}"),
+                        limit_ms: REPLY_TIMEOUT.as_millis() as u64,
                     });
                 }
                 other => other.map_err(Error::system(format!(
-                    "receive the kernel's response to the request to {what}"
+                    "receive the kernel's response to the request to {action}"
                 )))?,
             };
-            for reply in wire::messages(&piece[..length]) {
+            for reply in wire::messages(&buffer[..length]) {
                 if reply.sequence.wrapping_sub(first) > awaited.wrapping_sub(first) {
                     continue;
                 }
                 match reply.kind {
                     KIND_ERROR | KIND_DONE => {
-                        refusal(what, &reply)?;
+                        check_error_code(action, &reply)?;
                         if reply.sequence == awaited {
                             return Ok(replies);
                         }
@@ -229,7 +242,7 @@ impl Netlink {
     }
 }
 
-impl AsFd for Netlink {
+impl AsFd for NetlinkSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
@@ -237,22 +250,26 @@ impl AsFd for Netlink {
 
 /// Returns the error in an acknowledgement or end of dump, if any. The body holds a negated errno
 /// and, in an acknowledgement, the request's header.
-fn refusal(what: &str, reply: &Reply) -> Result<()> {
+fn check_error_code(action: &str, reply: &NetlinkReply) -> Result<()> {
     let code = reply.body.first_chunk::<4>().map_or(0, |code| i32::from_ne_bytes(*code));
     if code == 0 {
         return Ok(());
     }
-    let fixed = if reply.kind == KIND_ERROR { 4 + HEADER } else { 4 };
+    let fixed = if reply.kind == KIND_ERROR { 4 + HEADER_BYTES } else { 4 };
     let text = (reply.flags & ACK_HAS_ATTRIBUTES != 0)
         .then(|| reply.attributes(fixed).find(ATTRIBUTE_TEXT))
         .flatten()
         .map(|text| String::from_utf8_lossy(text).trim_end_matches('\0').to_string());
     Err(Error::Refused {
-        what: what.to_string(),
+        what: action.to_string(),
         source: io::Error::from_raw_os_error(code.saturating_neg()),
         text,
     })
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NetlinkSocket as Netlink;
 
 #[cfg(test)]
 mod tests {
@@ -260,9 +277,9 @@ mod tests {
 
     #[test]
     fn lists_the_links_of_this_machine() {
-        let mut netlink = Netlink::open().unwrap();
+        let mut netlink = NetlinkSocket::open().unwrap();
         let links = netlink
-            .request("list links", Message::new(libc::RTM_GETLINK, DUMP).fixed(&[0; 16]))
+            .request("list links", NetlinkMessage::new(libc::RTM_GETLINK, DUMP).fixed(&[0; 16]))
             .unwrap();
         assert!(
             links.iter().any(|link| link.attributes(16).find(libc::IFLA_IFNAME) == Some(b"lo\0"))
@@ -270,8 +287,8 @@ mod tests {
     }
 
     #[test]
-    fn says_what_the_kernel_refused_and_goes_on() {
-        let mut netlink = Netlink::open().unwrap();
+    fn stays_usable_after_a_refused_request() {
+        let mut netlink = NetlinkSocket::open().unwrap();
         let error = netlink.index("no-such-link").unwrap_err();
         assert!(
             error.to_string().starts_with(
@@ -284,12 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn shows_the_kernels_own_words() {
-        let body = [(-22i32).to_ne_bytes().as_slice(), &[0; HEADER], &[12, 0, 1, 0], b"bad ego\0"]
-            .concat();
-        let reply = Reply { kind: KIND_ERROR, flags: ACK_HAS_ATTRIBUTES, sequence: 1, body };
+    fn includes_the_extended_ack_message() {
+        let body =
+            [(-22i32).to_ne_bytes().as_slice(), &[0; HEADER_BYTES], &[12, 0, 1, 0], b"bad ego\0"]
+                .concat();
+        let reply = NetlinkReply { kind: KIND_ERROR, flags: ACK_HAS_ATTRIBUTES, sequence: 1, body };
         assert_eq!(
-            refusal("add it", &reply).unwrap_err().to_string(),
+            check_error_code("add it", &reply).unwrap_err().to_string(),
             "the kernel refused to add it: Invalid argument (os error 22) (bad ego)"
         );
     }

@@ -6,25 +6,25 @@
 
 use std::net::Ipv4Addr;
 
-use super::socket::{CREATE, EXCLUSIVE, Netlink, REPLACE};
-use super::wire::Message;
+use super::socket::{CREATE, EXCLUSIVE, NetlinkSocket, REPLACE};
+use super::wire::NetlinkMessage;
 use crate::Result;
 
 /// The `major:minor` handle of a qdisc or class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Handle(u32);
+pub struct TcHandle(u32);
 
-impl Handle {
+impl TcHandle {
     /// Creates the handle of a qdisc (`minor` 0) or of one of its classes.
     #[must_use]
-    pub const fn new(major: u16, minor: u16) -> Handle {
-        Handle((major as u32) << 16 | minor as u32)
+    pub const fn new(major: u16, minor: u16) -> TcHandle {
+        TcHandle((major as u32) << 16 | minor as u32)
     }
 
     /// The parent of an interface's root qdisc.
-    pub const ROOT: Handle = Handle(u32::MAX);
+    pub const ROOT: TcHandle = TcHandle(u32::MAX);
     /// The unspecified handle, which lets the kernel choose.
-    pub const ANY: Handle = Handle(0);
+    pub const ANY: TcHandle = TcHandle(0);
 }
 
 /// A queueing discipline with its parameters.
@@ -34,14 +34,14 @@ pub enum Qdisc {
     /// the Ethernet header.
     Htb,
     /// Token bucket filter, which limits the rate.
-    Tbf(Bucket),
+    Tbf(TokenBucket),
     /// Network emulator, for delay, loss and corruption.
     Netem(Netem),
 }
 
 /// The parameters of a token bucket filter whose burst is one full-size packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bucket {
+pub struct TokenBucket {
     /// The rate limit, in bytes per second.
     pub bytes_per_s: u64,
     /// Capacity of the queue, in bytes.
@@ -60,14 +60,14 @@ pub struct Netem {
     /// Whether packet order is preserved despite varying delays.
     pub in_order: bool,
     /// The packet loss model.
-    pub loss: Loss,
+    pub loss: NetemLoss,
     /// Probability that a bit of a packet is flipped.
     pub corrupt: u32,
 }
 
 /// A netem packet loss model. Probabilities are scaled to 2^32.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum NetemLoss {
     /// Independent loss with this probability.
     Random(u32),
     /// The Gilbert–Elliott model, with a good and a bad state.
@@ -83,9 +83,9 @@ pub enum Loss {
     },
 }
 
-impl Default for Loss {
-    fn default() -> Loss {
-        Loss::Random(0)
+impl Default for NetemLoss {
+    fn default() -> NetemLoss {
+        NetemLoss::Random(0)
     }
 }
 
@@ -124,20 +124,20 @@ const U32_TERMINAL: u8 = 1;
 const ETHERTYPE_IPV4: u16 = 0x0800;
 
 /// Offset of the source address in the IPv4 header (RFC 791, section 3.1).
-const SOURCE: u32 = 12;
+const SOURCE_OFFSET: u32 = 12;
 const ETHERNET_HEADER: i32 = 14;
 /// Size of a full-MTU packet.
 const PACKET_BYTES: u32 = 1500;
 /// A rate of 80 Gbit/s, faster than any veth pair, so that an HTB class never throttles.
-const FREE_BYTES_PER_S: u64 = 10_000_000_000;
+const UNLIMITED_BYTES_PER_S: u64 = 10_000_000_000;
 /// Burst size of an unthrottled class: 10 ms, in ticks.
-const FREE_BUCKET: u32 = 10_000_000 / 64;
+const UNLIMITED_BURST_TICKS: u32 = 10_000_000 / 64;
 /// Step between the entries of the uniform delay table, which gives about a thousand delays.
-const EVEN_STEP: usize = 16;
+const UNIFORM_TABLE_STEP: usize = 16;
 /// Netem's queue limit, one second at 100,000 packets per second; it drops any more.
-const NETEM_PACKETS: u32 = 100_000;
+const NETEM_QUEUE_LIMIT: u32 = 100_000;
 
-impl Netlink {
+impl NetlinkSocket {
     /// Creates a qdisc below `parent`, or updates the existing one and keeps its queued packets.
     ///
     /// # Errors
@@ -145,13 +145,13 @@ impl Netlink {
     pub fn set_qdisc(
         &mut self,
         link: u32,
-        parent: Handle,
-        handle: Handle,
+        parent: TcHandle,
+        handle: TcHandle,
         qdisc: &Qdisc,
     ) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWQDISC, CREATE | REPLACE)
-            .fixed(&place(link, handle, parent, 0));
-        let request = qdisc.describe(request);
+        let request = NetlinkMessage::new(libc::RTM_NEWQDISC, CREATE | REPLACE)
+            .fixed(&encode_tcmsg(link, handle, parent, 0));
+        let request = qdisc.encode(request);
         self.request(&format!("set qdisc {} on network interface {link}", qdisc.kind()), request)?;
         Ok(())
     }
@@ -160,9 +160,13 @@ impl Netlink {
     ///
     /// # Errors
     /// If there is no such qdisc.
-    pub fn delete_qdisc(&mut self, link: u32, parent: Handle) -> Result<()> {
-        let request =
-            Message::new(libc::RTM_DELQDISC, 0).fixed(&place(link, Handle::ANY, parent, 0));
+    pub fn delete_qdisc(&mut self, link: u32, parent: TcHandle) -> Result<()> {
+        let request = NetlinkMessage::new(libc::RTM_DELQDISC, 0).fixed(&encode_tcmsg(
+            link,
+            TcHandle::ANY,
+            parent,
+            0,
+        ));
         self.request(&format!("delete a qdisc from network interface {link}"), request)?;
         Ok(())
     }
@@ -171,15 +175,15 @@ impl Netlink {
     ///
     /// # Errors
     /// If `parent` is not an HTB qdisc, or the class already exists.
-    pub fn add_class(&mut self, link: u32, parent: Handle, class: Handle) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWTCLASS, CREATE | EXCLUSIVE)
-            .fixed(&place(link, class, parent, 0))
+    pub fn add_class(&mut self, link: u32, parent: TcHandle, class: TcHandle) -> Result<()> {
+        let request = NetlinkMessage::new(libc::RTM_NEWTCLASS, CREATE | EXCLUSIVE)
+            .fixed(&encode_tcmsg(link, class, parent, 0))
             .text(ATTRIBUTE_KIND, "htb")
             .nest(ATTRIBUTE_OPTIONS, |options| {
                 options
-                    .attribute(HTB_CLASS, &htb_class())
-                    .attribute(HTB_RATE64, &FREE_BYTES_PER_S.to_ne_bytes())
-                    .attribute(HTB_CEIL64, &FREE_BYTES_PER_S.to_ne_bytes())
+                    .attribute(HTB_CLASS, &encode_htb_class())
+                    .attribute(HTB_RATE64, &UNLIMITED_BYTES_PER_S.to_ne_bytes())
+                    .attribute(HTB_CEIL64, &UNLIMITED_BYTES_PER_S.to_ne_bytes())
             });
         self.request(&format!("add a traffic class to network interface {link}"), request)?;
         Ok(())
@@ -193,18 +197,18 @@ impl Netlink {
     pub fn add_source_filter(
         &mut self,
         link: u32,
-        parent: Handle,
+        parent: TcHandle,
         preference: u16,
         source: Ipv4Addr,
-        class: Handle,
+        class: TcHandle,
     ) -> Result<()> {
-        let request = Message::new(libc::RTM_NEWTFILTER, CREATE | EXCLUSIVE)
-            .fixed(&place(link, Handle::ANY, parent, filter(preference)))
+        let request = NetlinkMessage::new(libc::RTM_NEWTFILTER, CREATE | EXCLUSIVE)
+            .fixed(&encode_tcmsg(link, TcHandle::ANY, parent, filter_info(preference)))
             .text(ATTRIBUTE_KIND, "u32")
             .nest(ATTRIBUTE_OPTIONS, |options| {
                 options
                     .attribute(U32_CLASS, &class.0.to_ne_bytes())
-                    .attribute(U32_SELECTOR, &selector(source))
+                    .attribute(U32_SELECTOR, &encode_source_selector(source))
             });
         self.request(
             &format!("add a traffic filter to network interface {link} for {source}"),
@@ -217,12 +221,12 @@ impl Netlink {
     ///
     /// # Errors
     /// If there is no such filter.
-    pub fn delete_filter(&mut self, link: u32, parent: Handle, preference: u16) -> Result<()> {
-        let request = Message::new(libc::RTM_DELTFILTER, 0).fixed(&place(
+    pub fn delete_filter(&mut self, link: u32, parent: TcHandle, preference: u16) -> Result<()> {
+        let request = NetlinkMessage::new(libc::RTM_DELTFILTER, 0).fixed(&encode_tcmsg(
             link,
-            Handle::ANY,
+            TcHandle::ANY,
             parent,
-            filter(preference),
+            filter_info(preference),
         ));
         self.request(&format!("delete a traffic filter from network interface {link}"), request)?;
         Ok(())
@@ -240,35 +244,32 @@ impl Qdisc {
         }
     }
 
-    fn describe(&self, request: Message) -> Message {
+    fn encode(&self, request: NetlinkMessage) -> NetlinkMessage {
         let request = request.text(ATTRIBUTE_KIND, self.kind());
         match self {
             Qdisc::Htb => {
                 let global = [HTB_VERSION, HTB_RATE_TO_QUANTUM, 0, 0, 0];
                 request
                     .nest(ATTRIBUTE_OPTIONS, |options| {
-                        options.attribute(HTB_INIT, &numbers(&global))
+                        options.attribute(HTB_INIT, &encode_u32s(&global))
                     })
                     .nest(ATTRIBUTE_SIZE_TABLE, |table| {
-                        table.attribute(SIZE_TABLE_BASE, &size_table())
+                        table.attribute(SIZE_TABLE_BASE, &encode_size_spec())
                     })
             }
-            Qdisc::Tbf(bucket) => {
-                request.nest(ATTRIBUTE_OPTIONS, |options| bucket.describe(options))
-            }
-            Qdisc::Netem(netem) => {
-                request.nest(ATTRIBUTE_OPTIONS, |options| netem.describe(options))
-            }
+            Qdisc::Tbf(bucket) => request.nest(ATTRIBUTE_OPTIONS, |options| bucket.encode(options)),
+            Qdisc::Netem(netem) => request.nest(ATTRIBUTE_OPTIONS, |options| netem.encode(options)),
         }
     }
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Appends a `struct tc_tbf_qopt` (rate, peak rate, limit); attributes supersede its other two
     /// fields.
-    fn describe(&self, options: Message) -> Message {
+    fn encode(&self, options: NetlinkMessage) -> NetlinkMessage {
         let parameters =
-            [&rate(self.bytes_per_s)[..], &[0; 12], &numbers(&[self.queue_bytes, 0, 0])].concat();
+            [&encode_rate(self.bytes_per_s)[..], &[0; 12], &encode_u32s(&[self.queue_bytes, 0, 0])]
+                .concat();
         options
             .attribute(TBF_PARAMETERS, &parameters)
             .attribute(TBF_RATE64, &self.bytes_per_s.to_ne_bytes())
@@ -279,33 +280,33 @@ impl Bucket {
 impl Netem {
     /// Appends a `struct tc_netem_qopt` (delay, limit, loss, gap, duplication, jitter) and
     /// attributes. Every setting is sent each time, because omitted ones keep their old value.
-    fn describe(&self, options: Message) -> Message {
+    fn encode(&self, options: NetlinkMessage) -> NetlinkMessage {
         let random = match self.loss {
-            Loss::Random(share) => share,
-            Loss::Bursts { .. } => 0,
+            NetemLoss::Random(share) => share,
+            NetemLoss::Bursts { .. } => 0,
         };
         // Setting a rate (here 4 GB/s) preserves order: netem then schedules each packet after the
         // previous one.
-        let pace = if self.in_order { u32::MAX } else { 0 };
+        let rate = if self.in_order { u32::MAX } else { 0 };
         let options = options
-            .fixed(&numbers(&[0, NETEM_PACKETS, random, 0, 0, 0]))
+            .fixed(&encode_u32s(&[0, NETEM_QUEUE_LIMIT, random, 0, 0, 0]))
             .attribute(NETEM_DELAY64, &self.delay_ns.to_ne_bytes())
             .attribute(NETEM_SPREAD64, &self.spread_ns.to_ne_bytes())
-            .attribute(NETEM_CORRUPT, &numbers(&[self.corrupt, 0]))
-            .attribute(NETEM_RATE, &numbers(&[pace, 0, 0, 0]));
+            .attribute(NETEM_CORRUPT, &encode_u32s(&[self.corrupt, 0]))
+            .attribute(NETEM_RATE, &encode_u32s(&[rate, 0, 0, 0]));
         let options = match self.loss {
-            Loss::Random(_) => options,
-            Loss::Bursts { enter, leave, bad_passes, good_loses } => {
+            NetemLoss::Random(_) => options,
+            NetemLoss::Bursts { enter, leave, bad_passes, good_loses } => {
                 options.nest(NETEM_LOSS, |model| {
                     model.attribute(
                         NETEM_LOSS_BURSTS,
-                        &numbers(&[enter, leave, bad_passes, good_loses]),
+                        &encode_u32s(&[enter, leave, bad_passes, good_loses]),
                     )
                 })
             }
         };
-        let even = even_spread();
-        let table = if self.table.is_empty() { &even } else { &self.table };
+        let uniform = uniform_delay_table();
+        let table = if self.table.is_empty() { &uniform } else { &self.table };
         let table: Vec<u8> = table.iter().flat_map(|entry| entry.to_ne_bytes()).collect();
         options.attribute(NETEM_DELAY_TABLE, &table)
     }
@@ -313,32 +314,32 @@ impl Netem {
 
 /// Returns a uniform delay table. It must be sent explicitly, or netem would keep its previous
 /// table.
-fn even_spread() -> Vec<i16> {
-    (-ONE_SPREAD..=ONE_SPREAD).step_by(EVEN_STEP).collect()
+fn uniform_delay_table() -> Vec<i16> {
+    (-ONE_SPREAD..=ONE_SPREAD).step_by(UNIFORM_TABLE_STEP).collect()
 }
 
 /// Encodes a `struct tcmsg`: family, padding, interface, handle, parent and, for a filter, its
 /// preference and protocol.
-fn place(link: u32, handle: Handle, parent: Handle, info: u32) -> [u8; 20] {
+fn encode_tcmsg(link: u32, handle: TcHandle, parent: TcHandle, info: u32) -> [u8; 20] {
     let mut part = [0; 20];
-    part[4..].copy_from_slice(&numbers(&[link, handle.0, parent.0, info]));
+    part[4..].copy_from_slice(&encode_u32s(&[link, handle.0, parent.0, info]));
     part
 }
 
-fn filter(preference: u16) -> u32 {
+fn filter_info(preference: u16) -> u32 {
     u32::from(preference) << 16 | u32::from(ETHERTYPE_IPV4.to_be())
 }
 
 /// Encodes a `struct tc_htb_opt`: rate, ceiling, their burst sizes, quantum, level and priority.
-fn htb_class() -> Vec<u8> {
-    let free = rate(FREE_BYTES_PER_S);
-    let rest = [FREE_BUCKET, FREE_BUCKET, 4 * PACKET_BYTES, 0, 0];
-    [&free[..], &free[..], &numbers(&rest)].concat()
+fn encode_htb_class() -> Vec<u8> {
+    let unlimited = encode_rate(UNLIMITED_BYTES_PER_S);
+    let rest = [UNLIMITED_BURST_TICKS, UNLIMITED_BURST_TICKS, 4 * PACKET_BYTES, 0, 0];
+    [&unlimited[..], &unlimited[..], &encode_u32s(&rest)].concat()
 }
 
 /// Encodes a `struct tc_ratespec`: cell size, link layer, overhead, alignment, minimum packet size
 /// and the rate, saturated to 32 bits.
-fn rate(bytes_per_s: u64) -> [u8; 12] {
+fn encode_rate(bytes_per_s: u64) -> [u8; 12] {
     let mut part = [0; 12];
     part[1] = LINK_LAYER_ETHERNET;
     part[8..].copy_from_slice(&u32::try_from(bytes_per_s).unwrap_or(u32::MAX).to_ne_bytes());
@@ -347,7 +348,7 @@ fn rate(bytes_per_s: u64) -> [u8; 12] {
 
 /// Encodes a `struct tc_sizespec` whose negative overhead makes all child qdiscs count packet sizes
 /// without the Ethernet header.
-fn size_table() -> [u8; 24] {
+fn encode_size_spec() -> [u8; 24] {
     let mut part = [0; 24];
     part[4..8].copy_from_slice(&(-ETHERNET_HEADER).to_ne_bytes());
     part[8..12].copy_from_slice(&u32::from(LINK_LAYER_ETHERNET).to_ne_bytes());
@@ -355,37 +356,41 @@ fn size_table() -> [u8; 24] {
 }
 
 /// Encodes a `struct tc_u32_sel` with one `struct tc_u32_key` that matches the full source address.
-fn selector(source: Ipv4Addr) -> [u8; 32] {
+fn encode_source_selector(source: Ipv4Addr) -> [u8; 32] {
     let mut part = [0; 32];
     (part[0], part[2]) = (U32_TERMINAL, 1);
     part[16..20].fill(0xff);
     part[20..24].copy_from_slice(&source.octets());
-    part[24..28].copy_from_slice(&SOURCE.to_ne_bytes());
+    part[24..28].copy_from_slice(&SOURCE_OFFSET.to_ne_bytes());
     part
 }
 
-fn numbers(values: &[u32]) -> Vec<u8> {
+fn encode_u32s(values: &[u32]) -> Vec<u8> {
     values.iter().flat_map(|value| value.to_ne_bytes()).collect()
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{NetemLoss as Loss, TcHandle as Handle, TokenBucket as Bucket};
+
 #[cfg(test)]
 mod tests {
-    use super::super::wire::{HEADER, attributes};
+    use super::super::wire::{HEADER_BYTES, attributes};
     use super::*;
 
     /// Returns the delay table in the encoded form of `netem`.
-    fn table_of(netem: &Netem) -> Vec<i16> {
-        let told = netem.describe(Message::new(0, 0)).finish(0, 0);
-        let options = attributes(&told[HEADER + 24..]);
+    fn encoded_delay_table(netem: &Netem) -> Vec<i16> {
+        let encoded = netem.encode(NetlinkMessage::new(0, 0)).finish(0, 0);
+        let options = attributes(&encoded[HEADER_BYTES + 24..]);
         let table = options.find(NETEM_DELAY_TABLE).unwrap_or_default();
         table.chunks_exact(2).map(|entry| i16::from_ne_bytes([entry[0], entry[1]])).collect()
     }
 
     #[test]
-    fn a_netem_without_a_table_is_told_an_even_one_so_that_it_keeps_no_old_one() {
-        let even = table_of(&Netem::default());
+    fn netem_without_a_table_sends_a_uniform_one() {
+        let even = encoded_delay_table(&Netem::default());
         assert_eq!((even[0], even[512], even[1024], even.len()), (-8192, 0, 8192, 1025));
         let own = Netem { table: vec![0, ONE_SPREAD], ..Netem::default() };
-        assert_eq!(table_of(&own), own.table);
+        assert_eq!(encoded_delay_table(&own), own.table);
     }
 }

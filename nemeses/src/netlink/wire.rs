@@ -5,7 +5,7 @@
 use std::net::Ipv4Addr;
 
 /// Size of a message header: length, type, flags, sequence number and port ID.
-pub(crate) const HEADER: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 const ATTRIBUTE_HEADER: usize = 4;
 /// `NLA_F_NESTED`: the attribute contains other attributes.
 const NESTED: u16 = 0x8000;
@@ -14,24 +14,24 @@ const TYPE_MASK: u16 = 0x3fff;
 
 /// A builder for an outgoing netlink message.
 #[derive(Clone, Debug)]
-pub struct Message {
+pub struct NetlinkMessage {
     bytes: Vec<u8>,
 }
 
-impl Message {
+impl NetlinkMessage {
     /// Creates an empty message of type `kind` (`RTM_…`, or an nfnetlink subsystem and type) with
     /// `NLM_F_…` flags.
     #[must_use]
-    pub fn new(kind: u16, flags: u16) -> Message {
-        let mut bytes = vec![0; HEADER];
+    pub fn new(kind: u16, flags: u16) -> NetlinkMessage {
+        let mut bytes = vec![0; HEADER_BYTES];
         bytes[4..6].copy_from_slice(&kind.to_ne_bytes());
         bytes[6..8].copy_from_slice(&flags.to_ne_bytes());
-        Message { bytes }
+        NetlinkMessage { bytes }
     }
 
     /// Appends the bytes of a C structure, padded to four bytes.
     #[must_use]
-    pub fn fixed(mut self, part: &[u8]) -> Message {
+    pub fn fixed(mut self, part: &[u8]) -> NetlinkMessage {
         self.bytes.extend_from_slice(part);
         self.pad();
         self
@@ -39,41 +39,49 @@ impl Message {
 
     /// Appends an attribute of type `kind` with a raw value.
     #[must_use]
-    pub fn attribute(self, kind: u16, value: &[u8]) -> Message {
-        self.nest_as(kind, |inner| inner.fixed_unpadded(value))
+    pub fn attribute(self, kind: u16, value: &[u8]) -> NetlinkMessage {
+        self.append_attribute(kind, |inner| inner.append_bytes(value))
     }
 
     /// Appends a `u32` attribute in native byte order, as rtnetlink expects.
     #[must_use]
-    pub fn u32(self, kind: u16, value: u32) -> Message {
+    pub fn u32(self, kind: u16, value: u32) -> NetlinkMessage {
         self.attribute(kind, &value.to_ne_bytes())
     }
 
     /// Appends a `u32` attribute in network byte order, as nfnetlink expects.
     #[must_use]
-    pub fn be32(self, kind: u16, value: u32) -> Message {
+    pub fn be32(self, kind: u16, value: u32) -> NetlinkMessage {
         self.attribute(kind, &value.to_be_bytes())
     }
 
     /// Appends a NUL-terminated string attribute.
     #[must_use]
-    pub fn text(self, kind: u16, value: &str) -> Message {
-        self.nest_as(kind, |inner| inner.fixed_unpadded(value.as_bytes()).fixed_unpadded(&[0]))
+    pub fn text(self, kind: u16, value: &str) -> NetlinkMessage {
+        self.append_attribute(kind, |inner| inner.append_bytes(value.as_bytes()).append_bytes(&[0]))
     }
 
     /// Appends an IPv4 address attribute.
     #[must_use]
-    pub fn address(self, kind: u16, value: Ipv4Addr) -> Message {
+    pub fn address(self, kind: u16, value: Ipv4Addr) -> NetlinkMessage {
         self.attribute(kind, &value.octets())
     }
 
     /// Appends a nested attribute whose content `build` appends.
     #[must_use]
-    pub fn nest(self, kind: u16, build: impl FnOnce(Message) -> Message) -> Message {
-        self.nest_as(kind | NESTED, build)
+    pub fn nest(
+        self,
+        kind: u16,
+        build: impl FnOnce(NetlinkMessage) -> NetlinkMessage,
+    ) -> NetlinkMessage {
+        self.append_attribute(kind | NESTED, build)
     }
 
-    fn nest_as(mut self, kind: u16, build: impl FnOnce(Message) -> Message) -> Message {
+    fn append_attribute(
+        mut self,
+        kind: u16,
+        build: impl FnOnce(NetlinkMessage) -> NetlinkMessage,
+    ) -> NetlinkMessage {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; ATTRIBUTE_HEADER]);
         let mut built = build(self);
@@ -85,7 +93,7 @@ impl Message {
         built
     }
 
-    fn fixed_unpadded(mut self, part: &[u8]) -> Message {
+    fn append_bytes(mut self, part: &[u8]) -> NetlinkMessage {
         self.bytes.extend_from_slice(part);
         self
     }
@@ -112,7 +120,7 @@ impl Message {
 
 /// A netlink message received from the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reply {
+pub struct NetlinkReply {
     /// The message type: `RTM_…`, `NLMSG_…`, or an nfnetlink subsystem and type.
     pub kind: u16,
     /// The `NLM_F_…` flags.
@@ -123,7 +131,7 @@ pub struct Reply {
     pub body: Vec<u8>,
 }
 
-impl Reply {
+impl NetlinkReply {
     /// Returns the attributes that follow a fixed part of `fixed` bytes; empty if the body is
     /// shorter.
     #[must_use]
@@ -135,12 +143,12 @@ impl Reply {
 /// Splits a datagram into messages. Parsing stops at a truncated or invalid length, which the
 /// kernel never sends.
 #[must_use]
-pub fn messages(mut datagram: &[u8]) -> Vec<Reply> {
+pub fn messages(mut datagram: &[u8]) -> Vec<NetlinkReply> {
     let mut found = Vec::new();
-    while let Some(header) = datagram.first_chunk::<HEADER>() {
+    while let Some(header) = datagram.first_chunk::<HEADER_BYTES>() {
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
-        let Some(body) = datagram.get(HEADER..length) else { break };
-        found.push(Reply {
+        let Some(body) = datagram.get(HEADER_BYTES..length) else { break };
+        found.push(NetlinkReply {
             kind: u16::from_ne_bytes([header[4], header[5]]),
             flags: u16::from_ne_bytes([header[6], header[7]]),
             sequence: u32::from_ne_bytes([header[8], header[9], header[10], header[11]]),
@@ -185,13 +193,17 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{NetlinkMessage as Message, NetlinkReply as Reply};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn reads_back_what_it_wrote() {
-        let message = Message::new(16, 1)
+        let message = NetlinkMessage::new(16, 1)
             .fixed(&[1, 2, 3])
             .text(3, "eth0")
             .nest(18, |inner| inner.u32(1, 7).address(2, Ipv4Addr::new(10, 0, 0, 1)))
@@ -209,7 +221,7 @@ mod tests {
 
     #[test]
     fn ends_at_impossible_lengths_without_a_panic() {
-        let whole = Message::new(16, 1).fixed(&[0; 8]).text(3, "eth0").finish(0, 1);
+        let whole = NetlinkMessage::new(16, 1).fixed(&[0; 8]).text(3, "eth0").finish(0, 1);
         for cut in 0..whole.len() {
             for reply in messages(&whole[..cut]) {
                 let _ = reply.attributes(8).count();

@@ -8,14 +8,14 @@ use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
-use crate::patience::Patience;
+use crate::deadline::AdaptiveDeadline;
 use crate::pidfd::Pidfd;
-use crate::process_table::processes_of;
+use crate::process_table::namespace_pids;
 
 /// The result of killing a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Killed {
+pub struct KillReport {
     /// Whether the node's exit was observed before the timeout.
     pub ok: bool,
     /// PID of the node's init process.
@@ -31,8 +31,8 @@ pub struct Killed {
 ///
 /// # Errors
 /// If the kernel forbids the signal, or `/proc` cannot be read.
-pub fn kill(init_pid: u32, bound: Duration) -> Result<Killed> {
-    kill_and(init_pid, bound, || ())
+pub fn kill(init_pid: u32, timeout: Duration) -> Result<KillReport> {
+    kill_and(init_pid, timeout, || ())
 }
 
 /// Like [`kill`], but calls `after_signal` between sending the signals and waiting. This lets the
@@ -43,11 +43,15 @@ pub fn kill(init_pid: u32, bound: Duration) -> Result<Killed> {
 ///
 /// # Errors
 /// As [`kill`].
-pub fn kill_and(init_pid: u32, bound: Duration, between: impl FnOnce()) -> Result<Killed> {
+pub fn kill_and(
+    init_pid: u32,
+    timeout: Duration,
+    after_signal: impl FnOnce(),
+) -> Result<KillReport> {
     let Some(init) = Pidfd::open(init_pid)? else {
-        return Ok(Killed { ok: true, init_pid, n_processes: 0, duration_us: 0 });
+        return Ok(KillReport { ok: true, init_pid, n_processes: 0, duration_us: 0 });
     };
-    let processes = processes_of(init_pid)?;
+    let processes = namespace_pids(init_pid)?;
     let start = Instant::now();
     init.signal(Signal::KILL)?;
     for pid in &processes {
@@ -55,16 +59,20 @@ pub fn kill_and(init_pid: u32, bound: Duration, between: impl FnOnce()) -> Resul
             process.signal(Signal::KILL)?;
         }
     }
-    between();
-    let limit = Patience::with(bound, [init_pid]);
+    after_signal();
+    let deadline = AdaptiveDeadline::for_processes(timeout, [init_pid]);
     let mut ok = false;
-    while !ok && !limit.is_over() {
-        ok = init.wait_until_dead(limit.left())?;
+    while !ok && !deadline.is_over() {
+        ok = init.wait_until_dead(deadline.remaining())?;
     }
-    Ok(Killed {
+    Ok(KillReport {
         ok,
         init_pid,
         n_processes: processes.len(),
         duration_us: u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),
     })
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::KillReport as Killed;

@@ -10,12 +10,12 @@
 pub mod kill;
 pub mod pause;
 
-pub use kill::{Killed, kill, kill_and};
-pub use pause::{Paused, is_paused, pause, pause_and, resume};
+pub use kill::{KillReport, kill, kill_and};
+pub use pause::{PauseReport, is_paused, pause, pause_and, resume};
 
 use crate::Result;
 use crate::pidfd::Pidfd;
-pub use crate::process_table::processes_of;
+pub use crate::process_table::namespace_pids;
 
 /// A signal that the harness can send to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,3 +37,7 @@ pub fn signal(pid: u32, signal: Signal) -> Result<bool> {
     };
     Pidfd::open(pid)?.map_or(Ok(false), |process| process.signal(signal))
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{KillReport as Killed, PauseReport as Paused, namespace_pids as processes_of};

@@ -10,28 +10,29 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::packet::{
-    Layout, PROTOCOL_TCP, Segment, VNET, flag, renew_checksum, renew_header_checksum, segment,
+    PROTOCOL_TCP, PacketLayout, TcpSegment, VNET_BYTES, flag, parse_tcp_segment,
+    recompute_checksum, recompute_ip_checksum,
 };
 
 /// Maximum number of tracked connections. Any more are untracked, so only a link that refuses
 /// connections resets them.
 const FLOWS_MAX: usize = 1 << 16;
-const IPV4: usize = 20;
-const TCP: usize = 20;
+const IPV4_HEADER_BYTES: usize = 20;
+const TCP_HEADER_BYTES: usize = 20;
 
 /// The two socket addresses of a connection, the smaller first.
-type Key = (SocketAddrV4, SocketAddrV4);
+type ConnectionKey = (SocketAddrV4, SocketAddrV4);
 
 #[derive(Debug, Default)]
-struct Flow {
+struct TrackedConnection {
     /// State of the two peers, in the order of the key.
-    sides: [Side; 2],
-    doomed: bool,
+    sides: [PeerSequence; 2],
+    marked_for_reset: bool,
 }
 
 /// The sequence numbers that one peer of a connection has sent.
 #[derive(Clone, Copy, Debug, Default)]
-struct Side {
+struct PeerSequence {
     /// The sequence number after the last byte sent.
     next: Option<u32>,
     /// The last acknowledgement number sent, which is the next byte that this peer expects.
@@ -40,29 +41,29 @@ struct Side {
 
 /// A forged RST and its destination.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Reset {
+pub(super) struct ResetPacket {
     pub(super) to: Ipv4Addr,
     pub(super) frame: Vec<u8>,
 }
 
 /// The TCP connections that the switch has seen and that have not ended with an RST.
 #[derive(Debug, Default)]
-pub(super) struct Flows {
-    flows: BTreeMap<Key, Flow>,
+pub(super) struct ConnectionTracker {
+    flows: BTreeMap<ConnectionKey, TrackedConnection>,
 }
 
-impl Flows {
+impl ConnectionTracker {
     /// Tracks a packet and returns the RSTs to send in its place, or `None` if it passes. With
     /// `refuse`, every segment other than an RST is replaced.
-    pub(super) fn meet(
+    pub(super) fn track_packet(
         &mut self,
         frame: &[u8],
-        layout: &Layout,
+        layout: &PacketLayout,
         refuse: bool,
-    ) -> Option<Vec<Reset>> {
-        let segment = segment(frame, layout)?;
-        let (from, to) = ends(layout)?;
-        let (key, side) = key(from, to);
+    ) -> Option<Vec<ResetPacket>> {
+        let segment = parse_tcp_segment(frame, layout)?;
+        let (from, to) = socket_addresses(layout)?;
+        let (key, side) = connection_key(from, to);
         if segment.flags & flag::RST != 0 {
             self.flows.remove(&key);
             return None;
@@ -74,35 +75,40 @@ impl Flows {
         }
         if self.flows.len() < FLOWS_MAX || self.flows.contains_key(&key) {
             let flow = self.flows.entry(key).or_default();
-            flow.sides[side].sent(segment);
+            flow.sides[side].record_segment(segment);
         }
-        let doomed = self.flows.get(&key).is_some_and(|flow| flow.doomed);
-        (doomed || refuse).then(|| answers(from, to, segment))
+        let is_marked = self.flows.get(&key).is_some_and(|flow| flow.marked_for_reset);
+        (is_marked || refuse).then(|| resets_for_segment(from, to, segment))
     }
 
     /// Marks all connections between two addresses for reset; returns their number and the first
     /// RSTs.
-    pub(super) fn doom(&mut self, one: Ipv4Addr, other: Ipv4Addr) -> (u32, Vec<Reset>) {
-        let (mut n_doomed, mut resets) = (0, Vec::new());
-        let between =
-            |key: &Key| [(one, other), (other, one)].contains(&(*key.0.ip(), *key.1.ip()));
+    pub(super) fn reset_between(
+        &mut self,
+        one: Ipv4Addr,
+        other: Ipv4Addr,
+    ) -> (u32, Vec<ResetPacket>) {
+        let (mut n_marked, mut resets) = (0, Vec::new());
+        let between = |key: &ConnectionKey| {
+            [(one, other), (other, one)].contains(&(*key.0.ip(), *key.1.ip()))
+        };
         for (key, flow) in self.flows.iter_mut().filter(|(key, _)| between(key)) {
-            flow.doomed = true;
-            n_doomed += 1;
+            flow.marked_for_reset = true;
+            n_marked += 1;
             for (side, (at, from)) in [(key.0, key.1), (key.1, key.0)].into_iter().enumerate() {
                 // The two guesses agree if nothing is in flight; otherwise one is probably right.
                 let (expected, sent) = (flow.sides[side].acknowledged, flow.sides[1 - side].next);
                 let guesses =
                     expected.into_iter().chain(sent.filter(|sent| Some(*sent) != expected));
-                resets.extend(guesses.map(|sequence| reset(from, at, sequence, None)));
+                resets.extend(guesses.map(|sequence| build_reset(from, at, sequence, None)));
             }
         }
-        (n_doomed, resets)
+        (n_marked, resets)
     }
 }
 
-impl Side {
-    fn sent(&mut self, segment: Segment) {
+impl PeerSequence {
+    fn record_segment(&mut self, segment: TcpSegment) {
         // A retransmission must not move the sequence number back.
         let newer = self.next.is_none_or(|next| segment.end.wrapping_sub(next) < 1 << 31);
         if newer {
@@ -116,110 +122,125 @@ impl Side {
 
 /// Builds the RSTs that replace a segment: one to the sender, as from a closed port (RFC 9293,
 /// section 3.10.7.1), and one to the receiver, as from the sender.
-fn answers(from: SocketAddrV4, to: SocketAddrV4, segment: Segment) -> Vec<Reset> {
+fn resets_for_segment(
+    from: SocketAddrV4,
+    to: SocketAddrV4,
+    segment: TcpSegment,
+) -> Vec<ResetPacket> {
     let acknowledges = segment.flags & flag::ACK != 0;
     let back = if acknowledges {
-        reset(to, from, segment.acknowledged, None)
+        build_reset(to, from, segment.acknowledged, None)
     } else {
-        reset(to, from, 0, Some(segment.end))
+        build_reset(to, from, 0, Some(segment.end))
     };
     // A dropped SYN created no state at the receiver, so it needs no RST.
-    let forth = acknowledges.then(|| reset(from, to, segment.sequence, None));
+    let forth = acknowledges.then(|| build_reset(from, to, segment.sequence, None));
     [Some(back), forth].into_iter().flatten().collect()
 }
 
-fn reset(from: SocketAddrV4, to: SocketAddrV4, sequence: u32, acknowledged: Option<u32>) -> Reset {
-    let mut frame = vec![0; VNET + IPV4 + TCP];
-    let transport = VNET + IPV4;
-    frame[VNET] = 0x45;
-    frame[VNET + 2..VNET + 4].copy_from_slice(&((IPV4 + TCP) as u16).to_be_bytes());
-    frame[VNET + 6] = 0x40; // do not fragment
-    frame[VNET + 8] = 64; // TTL, the Linux default
-    frame[VNET + 9] = PROTOCOL_TCP;
-    frame[VNET + 12..VNET + 16].copy_from_slice(&from.ip().octets());
-    frame[VNET + 16..VNET + 20].copy_from_slice(&to.ip().octets());
+fn build_reset(
+    from: SocketAddrV4,
+    to: SocketAddrV4,
+    sequence: u32,
+    acknowledged: Option<u32>,
+) -> ResetPacket {
+    let mut frame = vec![0; VNET_BYTES + IPV4_HEADER_BYTES + TCP_HEADER_BYTES];
+    let transport = VNET_BYTES + IPV4_HEADER_BYTES;
+    frame[VNET_BYTES] = 0x45;
+    frame[VNET_BYTES + 2..VNET_BYTES + 4]
+        .copy_from_slice(&((IPV4_HEADER_BYTES + TCP_HEADER_BYTES) as u16).to_be_bytes());
+    frame[VNET_BYTES + 6] = 0x40; // do not fragment
+    frame[VNET_BYTES + 8] = 64; // TTL, the Linux default
+    frame[VNET_BYTES + 9] = PROTOCOL_TCP;
+    frame[VNET_BYTES + 12..VNET_BYTES + 16].copy_from_slice(&from.ip().octets());
+    frame[VNET_BYTES + 16..VNET_BYTES + 20].copy_from_slice(&to.ip().octets());
     frame[transport..transport + 2].copy_from_slice(&from.port().to_be_bytes());
     frame[transport + 2..transport + 4].copy_from_slice(&to.port().to_be_bytes());
     frame[transport + 4..transport + 8].copy_from_slice(&sequence.to_be_bytes());
     frame[transport + 8..transport + 12].copy_from_slice(&acknowledged.unwrap_or(0).to_be_bytes());
-    frame[transport + 12] = (TCP as u8 / 4) << 4;
+    frame[transport + 12] = (TCP_HEADER_BYTES as u8 / 4) << 4;
     frame[transport + 13] = flag::RST | if acknowledged.is_some() { flag::ACK } else { 0 };
-    renew_header_checksum(&mut frame, transport);
-    let layout = super::packet::layout(&frame).expect("the packet above is whole");
-    renew_checksum(&mut frame, &layout);
-    Reset { to: *to.ip(), frame }
+    recompute_ip_checksum(&mut frame, transport);
+    let layout = super::packet::parse_layout(&frame).expect("the packet above is whole");
+    recompute_checksum(&mut frame, &layout);
+    ResetPacket { to: *to.ip(), frame }
 }
 
-fn ends(layout: &Layout) -> Option<(SocketAddrV4, SocketAddrV4)> {
+fn socket_addresses(layout: &PacketLayout) -> Option<(SocketAddrV4, SocketAddrV4)> {
     let (from, to) = layout.ports?;
     Some((SocketAddrV4::new(layout.source, from), SocketAddrV4::new(layout.destination, to)))
 }
 
 /// Returns the connection's key and the sender's index in it.
-fn key(from: SocketAddrV4, to: SocketAddrV4) -> (Key, usize) {
+fn connection_key(from: SocketAddrV4, to: SocketAddrV4) -> (ConnectionKey, usize) {
     if from <= to { ((from, to), 0) } else { ((to, from), 1) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::packet::layout;
-    use super::super::packet::tests::{remainder, tcp, udp};
+    use super::super::packet::parse_layout;
+    use super::super::packet::tests::{checksum_remainder, tcp, udp};
     use super::*;
 
     const ONE: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
     const OTHER: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 3);
 
-    fn meet(flows: &mut Flows, frame: &[u8], refuse: bool) -> Option<Vec<(Ipv4Addr, Segment)>> {
-        let resets = flows.meet(frame, &layout(frame).unwrap(), refuse)?;
-        Some(resets.iter().map(read).collect())
+    fn track(
+        flows: &mut ConnectionTracker,
+        frame: &[u8],
+        refuse: bool,
+    ) -> Option<Vec<(Ipv4Addr, TcpSegment)>> {
+        let resets = flows.track_packet(frame, &parse_layout(frame).unwrap(), refuse)?;
+        Some(resets.iter().map(parse_reset).collect())
     }
 
-    fn read(reset: &Reset) -> (Ipv4Addr, Segment) {
-        let layout = layout(&reset.frame).unwrap();
-        assert_eq!((remainder(&reset.frame), layout.destination), (0, reset.to));
-        (reset.to, segment(&reset.frame, &layout).unwrap())
+    fn parse_reset(reset: &ResetPacket) -> (Ipv4Addr, TcpSegment) {
+        let layout = parse_layout(&reset.frame).unwrap();
+        assert_eq!((checksum_remainder(&reset.frame), layout.destination), (0, reset.to));
+        (reset.to, parse_tcp_segment(&reset.frame, &layout).unwrap())
     }
 
     #[test]
     fn a_live_connection_is_reset_at_both_ends() {
-        let mut flows = Flows::default();
-        assert_eq!(meet(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false), None);
-        assert_eq!(meet(&mut flows, &udp((4000, 80), b"abc"), false), None);
-        let (n_doomed, resets) = flows.doom(OTHER, ONE);
+        let mut flows = ConnectionTracker::default();
+        assert_eq!(track(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false), None);
+        assert_eq!(track(&mut flows, &udp((4000, 80), b"abc"), false), None);
+        let (n_doomed, resets) = flows.reset_between(OTHER, ONE);
         let seen: Vec<_> = resets
             .iter()
-            .map(read)
+            .map(parse_reset)
             .map(|(to, segment)| (to, segment.sequence, segment.flags))
             .collect();
         assert_eq!((n_doomed, seen), (1, vec![(ONE, 500, flag::RST), (OTHER, 103, flag::RST)]));
     }
 
     #[test]
-    fn a_doomed_connection_gets_what_fits_until_it_is_opened_anew() {
-        let mut flows = Flows::default();
-        meet(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false);
-        flows.doom(ONE, OTHER);
-        let answered = meet(&mut flows, &tcp((4000, 80), 103, 777, flag::ACK, b""), false).unwrap();
+    fn marked_connection_gets_matching_resets_until_reopened() {
+        let mut flows = ConnectionTracker::default();
+        track(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false);
+        flows.reset_between(ONE, OTHER);
+        let answered =
+            track(&mut flows, &tcp((4000, 80), 103, 777, flag::ACK, b""), false).unwrap();
         let seen: Vec<_> = answered.iter().map(|(to, segment)| (*to, segment.sequence)).collect();
         assert_eq!(seen, [(ONE, 777), (OTHER, 103)]);
-        assert_eq!(meet(&mut flows, &tcp((4000, 80), 9, 0, flag::SYN, b""), false), None);
-        assert_eq!(meet(&mut flows, &tcp((4000, 80), 10, 1, flag::ACK, b""), false), None);
+        assert_eq!(track(&mut flows, &tcp((4000, 80), 9, 0, flag::SYN, b""), false), None);
+        assert_eq!(track(&mut flows, &tcp((4000, 80), 10, 1, flag::ACK, b""), false), None);
     }
 
     #[test]
     fn other_connections_are_let_alone() {
-        let mut flows = Flows::default();
-        meet(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false);
-        assert_eq!(flows.doom(ONE, Ipv4Addr::new(10, 77, 0, 4)), (0, vec![]));
-        assert_eq!(meet(&mut flows, &tcp((4000, 80), 103, 500, flag::ACK, b"d"), false), None);
-        assert_eq!(meet(&mut flows, &tcp((4000, 80), 103, 500, flag::RST, b""), false), None);
-        assert_eq!(flows.doom(ONE, OTHER).0, 0, "a reset of their own ended it");
+        let mut flows = ConnectionTracker::default();
+        track(&mut flows, &tcp((4000, 80), 100, 500, flag::ACK, b"abc"), false);
+        assert_eq!(flows.reset_between(ONE, Ipv4Addr::new(10, 77, 0, 4)), (0, vec![]));
+        assert_eq!(track(&mut flows, &tcp((4000, 80), 103, 500, flag::ACK, b"d"), false), None);
+        assert_eq!(track(&mut flows, &tcp((4000, 80), 103, 500, flag::RST, b""), false), None);
+        assert_eq!(flows.reset_between(ONE, OTHER).0, 0, "a reset of their own ended it");
     }
 
     #[test]
     fn a_refusing_link_answers_a_syn_as_a_closed_port_does() {
-        let mut flows = Flows::default();
-        let answered = meet(&mut flows, &tcp((4000, 80), 100, 0, flag::SYN, b""), true).unwrap();
+        let mut flows = ConnectionTracker::default();
+        let answered = track(&mut flows, &tcp((4000, 80), 100, 0, flag::SYN, b""), true).unwrap();
         let [(to, segment)] = answered.as_slice() else { panic!("{answered:?}") };
         assert_eq!((*to, segment.sequence, segment.acknowledged), (ONE, 0, 101));
         assert_eq!(segment.flags, flag::RST | flag::ACK);

@@ -13,43 +13,43 @@ use std::time::Instant;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
-use super::engine::{Deliver, Engine};
-use super::gate::{Asker, Released};
-use super::log::Logged;
-use super::packet::VNET;
-use super::pcap::Capture;
-use super::table::{LinkCounts, Table};
+use super::engine::{FrameSink, SwitchEngine};
+use super::gate::{PacketHoldPredicate, ReleaseReport};
+use super::log::PacketRecord;
+use super::packet::VNET_BYTES;
+use super::pcap::PacketCapture;
+use super::table::{LinkCounts, LinkTable};
 
 /// Size of the largest IPv4 packet plus its virtio-net header.
-const FRAME_BYTES: usize = VNET + (1 << 16);
+const FRAME_BYTES: usize = VNET_BYTES + (1 << 16);
 /// Maximum number of frames read from one endpoint before serving the next.
-const TURN: usize = 32;
+const FRAMES_PER_BATCH: usize = 32;
 
 /// A command to the forwarding thread, with a channel for the reply.
-pub(super) enum Command {
+pub(super) enum SwitchCommand {
     /// Applies a table of link qualities; replies with the number of connections reset.
-    Turn(Arc<Table>, SyncSender<u32>),
+    ApplyTable(Arc<LinkTable>, SyncSender<u32>),
     /// Requests the counters of all links.
     Count(SyncSender<Vec<LinkCounts>>),
     /// Requests the most recent packets.
-    Log(SyncSender<Vec<Logged>>),
+    Log(SyncSender<Vec<PacketRecord>>),
     /// Starts or stops the packet capture; replies with the previous capture.
-    Capture(Option<Capture>, SyncSender<Option<Capture>>),
+    Capture(Option<PacketCapture>, SyncSender<Option<PacketCapture>>),
     /// Installs a packet trigger, with the maximum hold time in nanoseconds.
-    Ask(Asker, u64, SyncSender<()>),
+    SetTrigger(PacketHoldPredicate, u64, SyncSender<()>),
     /// Releases the held packet with this number; replies with its outcome if it was still held.
-    Release(u64, SyncSender<Option<Released>>),
+    Release(u64, SyncSender<Option<ReleaseReport>>),
 }
 
 /// The state of the forwarding thread.
 pub(super) struct Forwarder {
-    pub(super) engine: Engine,
-    pub(super) devices: Devices,
-    pub(super) inbox: Receiver<Command>,
+    pub(super) engine: SwitchEngine,
+    pub(super) devices: TunDevices,
+    pub(super) inbox: Receiver<SwitchCommand>,
     /// Set when a command is in `inbox`.
-    pub(super) called: Arc<AtomicBool>,
+    pub(super) has_commands: Arc<AtomicBool>,
     /// An eventfd that becomes readable when a command is in `inbox`.
-    pub(super) bell: OwnedFd,
+    pub(super) wake_fd: OwnedFd,
     /// The zero point of the switch's clock.
     pub(super) origin: Instant,
     /// A guard that keeps the CPUs out of idle states, if available.
@@ -57,9 +57,9 @@ pub(super) struct Forwarder {
 }
 
 /// The TUN devices by endpoint index; `None` for a device that was destroyed with its namespace.
-pub(super) struct Devices(pub(super) Vec<Option<OwnedFd>>);
+pub(super) struct TunDevices(pub(super) Vec<Option<OwnedFd>>);
 
-impl Deliver for Devices {
+impl FrameSink for TunDevices {
     fn deliver(&mut self, to: usize, frame: &[u8]) -> bool {
         let device = self.0.get(to).and_then(Option::as_ref);
         device.is_some_and(|device| rustix::io::write(device, frame).is_ok())
@@ -75,7 +75,7 @@ impl Forwarder {
         }
         let mut frame = vec![0; FRAME_BYTES];
         loop {
-            let ready = match self.wait() {
+            let ready = match self.wait_for_event() {
                 Ok(ready) => ready,
                 Err(Errno::INTR) => continue,
                 Err(error) => {
@@ -83,12 +83,12 @@ impl Forwarder {
                     return;
                 }
             };
-            if !self.obey() {
+            if !self.process_commands() {
                 return;
             }
             self.deliver_due();
-            for place in ready {
-                if !self.drain(place, &mut frame) {
+            for endpoint in ready {
+                if !self.forward_batch(endpoint, &mut frame) {
                     return;
                 }
             }
@@ -97,14 +97,14 @@ impl Forwarder {
 
     /// Waits for a command, a frame or the next due time; returns the indices of the readable
     /// endpoints.
-    fn wait(&self) -> Result<Vec<usize>, Errno> {
+    fn wait_for_event(&self) -> Result<Vec<usize>, Errno> {
         let devices = self.devices.0.iter().enumerate();
-        let (places, mut polled): (Vec<usize>, Vec<PollFd<'_>>) = devices
-            .filter_map(|(place, device)| {
-                Some((place, PollFd::new(device.as_ref()?, PollFlags::IN)))
+        let (indices, mut polled): (Vec<usize>, Vec<PollFd<'_>>) = devices
+            .filter_map(|(index, device)| {
+                Some((index, PollFd::new(device.as_ref()?, PollFlags::IN)))
             })
             .unzip();
-        polled.push(PollFd::new(&self.bell, PollFlags::IN));
+        polled.push(PollFd::new(&self.wake_fd, PollFlags::IN));
         let left = self.engine.next_due_ns().map(|due_ns| due_ns.saturating_sub(self.now_ns()));
         let left = left.map(|left| Timespec {
             tv_sec: (left / 1_000_000_000).cast_signed(),
@@ -114,19 +114,19 @@ impl Forwarder {
         let ready = |polled: &PollFd<'_>| !polled.revents().is_empty();
         if polled.last().is_some_and(ready) {
             // Reading resets the eventfd; its value is irrelevant.
-            rustix::io::read(self.bell.as_fd(), &mut [0u8; 8])?;
+            rustix::io::read(self.wake_fd.as_fd(), &mut [0u8; 8])?;
         }
-        Ok(places
+        Ok(indices
             .into_iter()
             .zip(&polled)
             .filter(|(_, polled)| ready(polled))
-            .map(|(place, _)| place)
+            .map(|(index, _)| index)
             .collect())
     }
 
     /// Forwards a batch of frames from one endpoint; returns `false` if the thread should stop.
-    fn drain(&mut self, place: usize, frame: &mut [u8]) -> bool {
-        for _ in 0..TURN {
+    fn forward_batch(&mut self, place: usize, frame: &mut [u8]) -> bool {
+        for _ in 0..FRAMES_PER_BATCH {
             let Some(device) = &self.devices.0[place] else { return true };
             let bytes = match rustix::io::read(device, &mut *frame) {
                 Ok(bytes) => bytes,
@@ -137,12 +137,12 @@ impl Forwarder {
                     return true;
                 }
             };
-            if self.called.load(Ordering::Acquire) && !self.obey() {
+            if self.has_commands.load(Ordering::Acquire) && !self.process_commands() {
                 return false;
             }
             let now_ns = self.now_ns();
             self.engine.deliver_due(now_ns, &mut self.devices);
-            self.engine.take(place, &mut frame[..bytes], now_ns, &mut self.devices);
+            self.engine.handle_frame(place, &mut frame[..bytes], now_ns, &mut self.devices);
         }
         true
     }
@@ -153,31 +153,31 @@ impl Forwarder {
     }
 
     /// Executes all pending commands; returns `false` if the channel is closed.
-    fn obey(&mut self) -> bool {
-        self.called.store(false, Ordering::Release);
+    fn process_commands(&mut self) -> bool {
+        self.has_commands.store(false, Ordering::Release);
         loop {
             match self.inbox.try_recv() {
-                Ok(Command::Turn(table, reply)) => {
+                Ok(SwitchCommand::ApplyTable(table, reply)) => {
                     let now_ns = self.now_ns();
-                    let n_reset = self.engine.turn(table, now_ns, &mut self.devices);
+                    let n_reset = self.engine.apply_table(table, now_ns, &mut self.devices);
                     // Ignore errors: the caller may have timed out.
                     let _ = reply.send(n_reset);
                 }
-                Ok(Command::Count(reply)) => {
+                Ok(SwitchCommand::Count(reply)) => {
                     let _ = reply.send(self.engine.counts().to_vec());
                 }
-                Ok(Command::Log(reply)) => {
+                Ok(SwitchCommand::Log(reply)) => {
                     let _ = reply.send(self.engine.packets());
                 }
-                Ok(Command::Capture(capture, reply)) => {
+                Ok(SwitchCommand::Capture(capture, reply)) => {
                     // Return the old capture to the caller, because closing it blocks on the disk.
-                    let _ = reply.send(self.engine.capture(capture));
+                    let _ = reply.send(self.engine.replace_capture(capture));
                 }
-                Ok(Command::Ask(asker, bound_ns, reply)) => {
-                    self.engine.ask(asker, bound_ns);
+                Ok(SwitchCommand::SetTrigger(trigger, max_hold_ns, reply)) => {
+                    self.engine.set_trigger(trigger, max_hold_ns);
                     let _ = reply.send(());
                 }
-                Ok(Command::Release(number, reply)) => {
+                Ok(SwitchCommand::Release(number, reply)) => {
                     let now_ns = self.now_ns();
                     let _ = reply.send(self.engine.release(number, now_ns, &mut self.devices));
                 }

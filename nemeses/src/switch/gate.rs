@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::line::Cause;
-use super::packet::{Layout, PROTOCOL_TCP};
+use super::link_model::DropCause;
+use super::packet::{PROTOCOL_TCP, PacketLayout};
 
 /// Maximum total size of the held packets, enough for the largest send windows of a few
 /// connections. Any more are dropped, and TCP retransmits them.
@@ -23,24 +23,24 @@ pub(super) const BYTES_MAX: usize = 64 << 20;
 
 /// One direction of a TCP connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Stream {
+pub(super) struct StreamId {
     pub(super) from: usize,
     pub(super) to: usize,
     ports: (u16, u16),
 }
 
-impl Stream {
+impl StreamId {
     /// Returns the stream of a packet between two endpoints, or `None` if it is not TCP.
-    pub(super) fn of(from: usize, to: usize, layout: &Layout) -> Option<Stream> {
+    pub(super) fn from_packet(from: usize, to: usize, layout: &PacketLayout) -> Option<StreamId> {
         let ports = layout.ports.filter(|_| layout.protocol == PROTOCOL_TCP)?;
-        Some(Stream { from, to, ports })
+        Some(StreamId { from, to, ports })
     }
 }
 
 /// A packet with a payload that is about to enter its link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Comer {
-    pub(super) stream: Stream,
+pub(super) struct IncomingPacket {
+    pub(super) stream: StreamId,
     /// Payload size in bytes; for a segmentation offload frame, that of all its segments.
     pub(super) bytes: u64,
     /// The number that identifies the packet if it is held.
@@ -48,25 +48,25 @@ pub(super) struct Comer {
 }
 
 /// Decides whether to hold a packet. It is called on the switch's thread.
-pub(super) type Asker = Arc<dyn Fn(&Comer) -> bool + Send + Sync>;
+pub(super) type PacketHoldPredicate = Arc<dyn Fn(&IncomingPacket) -> bool + Send + Sync>;
 
 /// The outcome of releasing a held packet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Released {
+pub struct ReleaseReport {
     /// How long the packet was held, in microseconds.
     pub held_us: u64,
     /// Number of later packets of its connection that were queued behind it.
     pub n_behind: u64,
     /// Why the packet, or one of its segments, was dropped; `None` if it passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lost: Option<Cause>,
+    pub lost: Option<DropCause>,
 }
 
 /// A stream whose packets are being held.
 #[derive(Debug)]
-pub(super) struct Hold {
-    pub(super) stream: Stream,
+pub(super) struct HeldStream {
+    pub(super) stream: StreamId,
     pub(super) since_ns: u64,
     until_ns: u64,
     /// The held packet and those behind it.
@@ -75,28 +75,28 @@ pub(super) struct Hold {
 
 /// The installed packet trigger and the streams that it holds.
 #[derive(Default)]
-pub(super) struct Gate {
-    asker: Option<(Asker, u64)>,
+pub(super) struct TriggerGate {
+    trigger: Option<(PacketHoldPredicate, u64)>,
     last_number: u64,
     /// The held streams, by the number of their first packet.
-    holds: BTreeMap<u64, Hold>,
+    holds: BTreeMap<u64, HeldStream>,
     bytes: usize,
 }
 
-impl Gate {
+impl TriggerGate {
     /// Installs a trigger that may hold any packet with a payload, for at most `max_hold_ns`.
-    pub(super) fn ask(&mut self, asker: Asker, bound_ns: u64) {
-        self.asker = Some((asker, bound_ns));
+    pub(super) fn set_trigger(&mut self, trigger: PacketHoldPredicate, max_hold_ns: u64) {
+        self.trigger = Some((trigger, max_hold_ns));
     }
 
     /// Returns whether no trigger is installed and nothing is held.
     pub(super) fn is_idle(&self) -> bool {
-        self.asker.is_none() && self.holds.is_empty()
+        self.trigger.is_none() && self.holds.is_empty()
     }
 
     /// Queues a packet behind the held packets of its stream. Returns `None` if the stream is not
     /// held, and `Some(false)` if there is no room.
-    pub(super) fn put_behind(&mut self, stream: Stream, frame: &[u8]) -> Option<bool> {
+    pub(super) fn queue_if_held(&mut self, stream: StreamId, frame: &[u8]) -> Option<bool> {
         let hold = self.holds.values_mut().find(|hold| hold.stream == stream)?;
         let has_room = self.bytes + frame.len() <= BYTES_MAX;
         if has_room {
@@ -108,18 +108,26 @@ impl Gate {
 
     /// Holds the packet if the trigger matches, and returns whether it did. The stream must not be
     /// held already.
-    pub(super) fn stops(&mut self, stream: Stream, bytes: u64, frame: &[u8], now_ns: u64) -> bool {
-        let Some((asker, bound_ns)) = &self.asker else { return false };
+    pub(super) fn hold_if_triggered(
+        &mut self,
+        stream: StreamId,
+        bytes: u64,
+        frame: &[u8],
+        now_ns: u64,
+    ) -> bool {
+        let Some((trigger, max_hold_ns)) = &self.trigger else { return false };
         let number = self.last_number + 1;
-        if self.bytes + frame.len() > BYTES_MAX || !asker(&Comer { stream, bytes, number }) {
+        if self.bytes + frame.len() > BYTES_MAX
+            || !trigger(&IncomingPacket { stream, bytes, number })
+        {
             return false;
         }
         self.last_number = number;
         self.bytes += frame.len();
-        let hold = Hold {
+        let hold = HeldStream {
             stream,
             since_ns: now_ns,
-            until_ns: now_ns.saturating_add(*bound_ns),
+            until_ns: now_ns.saturating_add(*max_hold_ns),
             frames: VecDeque::from([frame.to_vec()]),
         };
         self.holds.insert(number, hold);
@@ -127,25 +135,25 @@ impl Gate {
     }
 
     /// Returns the time at which the earliest hold expires.
-    pub(super) fn next_end_ns(&self) -> Option<u64> {
+    pub(super) fn next_expiry_ns(&self) -> Option<u64> {
         self.holds.values().map(|hold| hold.until_ns).min()
     }
 
     /// Returns the number of a hold that has expired, if any.
-    pub(super) fn overdue(&self, now_ns: u64) -> Option<u64> {
-        let is_over = |(_, hold): &(&u64, &Hold)| hold.until_ns <= now_ns;
+    pub(super) fn find_expired(&self, now_ns: u64) -> Option<u64> {
+        let is_over = |(_, hold): &(&u64, &HeldStream)| hold.until_ns <= now_ns;
         self.holds.iter().find(is_over).map(|(number, _)| *number)
     }
 
     /// Removes a hold and returns it; the caller must forward its packets.
-    pub(super) fn end(&mut self, number: u64) -> Option<Hold> {
+    pub(super) fn remove_hold(&mut self, number: u64) -> Option<HeldStream> {
         let hold = self.holds.remove(&number)?;
         self.bytes -= hold.frames.iter().map(Vec::len).sum::<usize>();
         Some(hold)
     }
 }
 
-impl fmt::Debug for Gate {
+impl fmt::Debug for TriggerGate {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Gate").field("holds", &self.holds).finish_non_exhaustive()
     }

@@ -13,48 +13,49 @@ use rand::{Rng, RngExt};
 /// Interval between grid points.
 const STEP_NS: u64 = 10_000_000;
 /// Correlation of consecutive grid points (the AR(1) coefficient).
-const KEPT: f64 = 0.9;
+const CORRELATION: f64 = 0.9;
 /// Maximum number of steps to simulate; after these the old value is negligible (0.9^100 < 0.0001).
 const STEPS_MAX: u64 = 100;
 const DEVIATIONS_MAX: f64 = 3.0;
 
 /// The AR(1) jitter process of one link.
 #[derive(Debug)]
-pub(super) struct Jitter {
+pub(super) struct JitterProcess {
     /// Index of the latest grid point; `now` and `next` are the values there and at the following
     /// point.
-    at: Option<u64>,
+    grid_index: Option<u64>,
     now: f64,
     next: f64,
 }
 
-impl Jitter {
-    pub(super) fn new() -> Jitter {
-        Jitter { at: None, now: 0.0, next: 0.0 }
+impl JitterProcess {
+    pub(super) fn new() -> JitterProcess {
+        JitterProcess { grid_index: None, now: 0.0, next: 0.0 }
     }
 
     /// Returns the jitter at `now_ns`, in standard deviations. `now_ns` must not decrease between
     /// calls.
-    pub(super) fn at(&mut self, now_ns: u64, rng: &mut impl Rng) -> f64 {
+    pub(super) fn sample(&mut self, now_ns: u64, rng: &mut impl Rng) -> f64 {
         let (point, part) = (now_ns / STEP_NS, (now_ns % STEP_NS) as f64 / STEP_NS as f64);
-        let steps = match self.at {
+        let steps = match self.grid_index {
             Some(at) => point.saturating_sub(at).min(STEPS_MAX),
             None => {
-                self.next = normal(rng);
+                self.next = sample_normal(rng);
                 1
             }
         };
         for _ in 0..steps {
             self.now = self.next;
-            self.next = KEPT * self.now + (1.0 - KEPT * KEPT).sqrt() * normal(rng);
+            self.next = CORRELATION * self.now
+                + (1.0 - CORRELATION * CORRELATION).sqrt() * sample_normal(rng);
         }
-        self.at = Some(point.max(self.at.unwrap_or(0)));
+        self.grid_index = Some(point.max(self.grid_index.unwrap_or(0)));
         (self.now + part * (self.next - self.now)).clamp(-DEVIATIONS_MAX, DEVIATIONS_MAX)
     }
 }
 
 /// Samples a standard normal distribution (Box and Muller 1958).
-fn normal(rng: &mut impl Rng) -> f64 {
+fn sample_normal(rng: &mut impl Rng) -> f64 {
     // Map [0, 1) to (0, 1], because 0 has no logarithm.
     let (radius, angle): (f64, f64) = (1.0 - rng.random::<f64>(), rng.random());
     (-2.0 * radius.ln()).sqrt() * (std::f64::consts::TAU * angle).cos()
@@ -70,8 +71,9 @@ mod tests {
     #[test]
     fn is_stationary_and_slow() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut jitter = Jitter::new();
-        let values: Vec<f64> = (0..200_000).map(|n| jitter.at(n * 1_000_000, &mut rng)).collect();
+        let mut jitter = JitterProcess::new();
+        let values: Vec<f64> =
+            (0..200_000).map(|n| jitter.sample(n * 1_000_000, &mut rng)).collect();
         let mean = values.iter().sum::<f64>() / values.len() as f64;
         let variance =
             values.iter().map(|value| (value - mean).powi(2)).sum::<f64>() / values.len() as f64;
@@ -88,12 +90,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_silence_costs_nothing_and_forgets() {
+    fn long_idle_period_takes_bounded_work() {
         let mut rng = ChaCha8Rng::seed_from_u64(2);
-        let mut jitter = Jitter::new();
-        let first = jitter.at(0, &mut rng);
-        assert_eq!(first, jitter.at(0, &mut rng));
-        let later = jitter.at(u64::MAX, &mut rng);
+        let mut jitter = JitterProcess::new();
+        let first = jitter.sample(0, &mut rng);
+        assert_eq!(first, jitter.sample(0, &mut rng));
+        let later = jitter.sample(u64::MAX, &mut rng);
         assert!(later.abs() <= DEVIATIONS_MAX);
     }
 }

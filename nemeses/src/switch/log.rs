@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
-use super::line::Cause;
-use super::packet::Layout;
+use super::link_model::DropCause;
+use super::packet::PacketLayout;
 
 /// Capacity of the log: several seconds of a typical run, in 4 MB.
 const PACKETS_MAX: usize = 1 << 16;
@@ -14,7 +14,7 @@ const PACKETS_MAX: usize = 1 << 16;
 /// A record of one packet that reached the switch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Logged {
+pub struct PacketRecord {
     /// Arrival time, in nanoseconds on the switch's clock.
     pub time_ns: u64,
     /// Source address.
@@ -30,27 +30,27 @@ pub struct Logged {
     /// Scheduled delivery time, or `None` if the packet was dropped.
     pub due_ns: Option<u64>,
     /// The reason why the packet was dropped, if it was.
-    pub lost: Option<Cause>,
+    pub lost: Option<DropCause>,
 }
 
 /// A ring buffer of the most recent packets.
 #[derive(Debug, Default)]
-pub(super) struct Log {
-    packets: VecDeque<Logged>,
+pub(super) struct PacketLog {
+    packets: VecDeque<PacketRecord>,
 }
 
-impl Log {
+impl PacketLog {
     pub(super) fn add(
         &mut self,
         time_ns: u64,
-        layout: &Layout,
+        layout: &PacketLayout,
         bytes: u64,
-        fate: Result<u64, Cause>,
+        fate: Result<u64, DropCause>,
     ) {
         if self.packets.len() == PACKETS_MAX {
             self.packets.pop_front();
         }
-        self.packets.push_back(Logged {
+        self.packets.push_back(PacketRecord {
             time_ns,
             from: layout.source,
             to: layout.destination,
@@ -63,30 +63,30 @@ impl Log {
     }
 
     /// Returns the recorded packets, oldest first.
-    pub(super) fn packets(&self) -> Vec<Logged> {
+    pub(super) fn packets(&self) -> Vec<PacketRecord> {
         self.packets.iter().cloned().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::packet::layout;
+    use super::super::packet::parse_layout;
     use super::super::packet::tests::udp;
     use super::*;
 
     #[test]
     fn remembers_the_last_ones() {
-        let mut log = Log::default();
-        let layout = layout(&udp((1, 2), b"abc")).unwrap();
+        let mut log = PacketLog::default();
+        let layout = parse_layout(&udp((1, 2), b"abc")).unwrap();
         for time_ns in 0..PACKETS_MAX as u64 + 3 {
-            let fate = if time_ns == 5 { Err(Cause::Loss) } else { Ok(time_ns) };
+            let fate = if time_ns == 5 { Err(DropCause::Loss) } else { Ok(time_ns) };
             log.add(time_ns, &layout, 31, fate);
         }
         let packets = log.packets();
         assert_eq!((packets.len(), packets[0].time_ns), (PACKETS_MAX, 3));
         assert_eq!(
             (packets[2].lost, packets[2].due_ns, packets[3].due_ns),
-            (Some(Cause::Loss), None, Some(6))
+            (Some(DropCause::Loss), None, Some(6))
         );
         assert_eq!(packets[0].ports, Some((1, 2)));
     }

@@ -22,15 +22,15 @@
 //! - `forward`: the thread; [`tun`]: the devices; `packet`: frame parsing
 //! - `table`: link qualities and counters; `log`, `pcap`: records of the packets
 
+mod delay_queue;
 mod engine;
 mod flows;
 mod forward;
 mod gate;
 #[cfg(test)]
 mod gate_tests;
-mod held;
 mod jitter;
-pub(crate) mod line;
+pub(crate) mod link_model;
 mod log;
 pub(crate) mod packet;
 mod pcap;
@@ -51,28 +51,28 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{EventfdFlags, eventfd};
 
-use self::engine::Engine;
-use self::forward::{Command, Devices, Forwarder};
-use self::gate::Comer;
-pub use self::gate::Released;
-pub use self::line::Cause;
-pub use self::log::Logged;
-use self::pcap::Capture;
+use self::engine::SwitchEngine;
+use self::forward::{Forwarder, SwitchCommand, TunDevices};
+use self::gate::IncomingPacket;
+pub use self::gate::ReleaseReport;
+pub use self::link_model::DropCause;
+pub use self::log::PacketRecord;
+use self::pcap::PacketCapture;
 pub use self::table::LinkCounts;
-use self::table::Table;
-pub use self::tun::{DEVICE, can_open, may_open};
-use crate::awake::keep_awake;
-use crate::link::{Pair, Quality};
+use self::table::LinkTable;
+pub use self::tun::{DEVICE, check_access, check_support};
+use crate::awake::keep_cpus_awake;
+use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::Gather;
 use crate::{Error, Result};
 
 /// Timeout for the switch thread's reply. It replies between two packets, so a timeout means that
 /// it is stuck or dead.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An endpoint to attach to the switch: a node, or the clients.
 #[derive(Debug)]
-pub struct End {
+pub struct SwitchEndpoint {
     /// ID of the node, or `clients`.
     pub id: String,
     /// The endpoint's IP address.
@@ -85,16 +85,16 @@ pub struct End {
 pub struct Switch {
     ids: Vec<String>,
     seed: u64,
-    commands: Option<SyncSender<Command>>,
-    called: Arc<AtomicBool>,
-    bell: Arc<OwnedFd>,
+    commands: Option<SyncSender<SwitchCommand>>,
+    has_commands: Arc<AtomicBool>,
+    wake_fd: Arc<OwnedFd>,
     thread: Option<JoinHandle<()>>,
     origin: Instant,
 }
 
 /// The result of applying new link qualities to the switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Turned {
+pub struct SwitchUpdate {
     /// Number of connections that were reset.
     pub n_reset: u32,
     /// Time from sending the command to its reply.
@@ -104,7 +104,7 @@ pub struct Turned {
 /// A TCP packet with a payload that is about to enter its link. A segmentation offload frame counts
 /// as one packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Passing<'a> {
+pub struct PassingPacket<'a> {
     /// Name of the sending endpoint.
     pub from: &'a str,
     /// Name of the receiving endpoint.
@@ -121,34 +121,34 @@ impl Switch {
     /// all links.
     ///
     /// # Errors
-    /// If TUN devices are unavailable (see [`can_open`]), or a namespace already has an `eth0`.
-    pub fn open(ends: &[End], gateway: Ipv4Addr, seed: u64) -> Result<Switch> {
-        let open = |end: &End| tun::open(&end.namespace, end.address, gateway).map(Some);
-        let devices = ends.iter().map(open).collect::<Result<Vec<_>>>()?;
-        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
+    /// If TUN devices are unavailable (see [`check_support`]), or a namespace already has an `eth0`.
+    pub fn open(endpoints: &[SwitchEndpoint], gateway: Ipv4Addr, seed: u64) -> Result<Switch> {
+        let open = |end: &SwitchEndpoint| tun::open(&end.namespace, end.address, gateway).map(Some);
+        let devices = endpoints.iter().map(open).collect::<Result<Vec<_>>>()?;
+        let wake_fd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
             .map_err(Error::system("create an eventfd"))?;
-        let heard = bell.try_clone().map_err(Error::system("duplicate an eventfd"))?;
+        let thread_wake_fd = wake_fd.try_clone().map_err(Error::system("duplicate an eventfd"))?;
         let (commands, inbox) = sync_channel(4);
-        let (called, origin) = (Arc::new(AtomicBool::new(false)), Instant::now());
+        let (has_commands, origin) = (Arc::new(AtomicBool::new(false)), Instant::now());
         let forwarder = Forwarder {
-            engine: Engine::new(seed, ends.iter().map(|end| end.address).collect()),
-            devices: Devices(devices),
+            engine: SwitchEngine::new(seed, endpoints.iter().map(|end| end.address).collect()),
+            devices: TunDevices(devices),
             inbox,
-            called: Arc::clone(&called),
-            bell: heard,
+            has_commands: Arc::clone(&has_commands),
+            wake_fd: thread_wake_fd,
             origin,
-            _awake: keep_awake(),
+            _awake: keep_cpus_awake(),
         };
         let thread = thread::Builder::new()
             .name("switch".into())
             .spawn(move || forwarder.run())
             .map_err(Error::system("start the switch's thread"))?;
         Ok(Switch {
-            ids: ends.iter().map(|end| end.id.clone()).collect(),
+            ids: endpoints.iter().map(|end| end.id.clone()).collect(),
             seed,
             commands: Some(commands),
-            called,
-            bell: Arc::new(bell),
+            has_commands,
+            wake_fd: Arc::new(wake_fd),
             thread: Some(thread),
             origin,
         })
@@ -158,25 +158,28 @@ impl Switch {
     ///
     /// # Errors
     /// If an endpoint of a link is unknown, or the thread is dead; nothing changes then.
-    pub fn apply(&self, links: &BTreeMap<Pair, Quality>) -> Result<Turned> {
+    pub fn apply(&self, links: &BTreeMap<DirectedLink, LinkQuality>) -> Result<SwitchUpdate> {
         let start = Instant::now();
-        let mut table = Table::new(self.ids.len());
+        let mut table = LinkTable::new(self.ids.len());
         for (pair, quality) in links {
-            table.set(self.place(&pair.from)?, self.place(&pair.to)?, quality);
+            table.set(self.endpoint_index(&pair.from)?, self.endpoint_index(&pair.to)?, quality);
         }
-        let n_reset =
-            self.ask("reconfiguring the links", |reply| Command::Turn(Arc::new(table), reply))?;
-        Ok(Turned { n_reset, took: start.elapsed() })
+        let n_reset = self.send_command("reconfiguring the links", |reply| {
+            SwitchCommand::ApplyTable(Arc::new(table), reply)
+        })?;
+        Ok(SwitchUpdate { n_reset, took: start.elapsed() })
     }
 
     /// Returns the packet counters of each link that has seen traffic.
     ///
     /// # Errors
     /// If the thread is dead.
-    pub fn counts(&self) -> Result<BTreeMap<Pair, LinkCounts>> {
-        let counts = self.ask("counting the packets", Command::Count)?;
-        let pairs =
-            self.ids.iter().flat_map(|from| self.ids.iter().map(move |to| Pair::new(from, to)));
+    pub fn counts(&self) -> Result<BTreeMap<DirectedLink, LinkCounts>> {
+        let counts = self.send_command("counting the packets", SwitchCommand::Count)?;
+        let pairs = self
+            .ids
+            .iter()
+            .flat_map(|from| self.ids.iter().map(move |to| DirectedLink::new(from, to)));
         Ok(pairs.zip(counts).filter(|(_, counts)| *counts != LinkCounts::default()).gather())
     }
 
@@ -184,8 +187,8 @@ impl Switch {
     ///
     /// # Errors
     /// If the thread is dead.
-    pub fn packets(&self) -> Result<Vec<Logged>> {
-        self.ask("listing the packets", Command::Log)
+    pub fn packets(&self) -> Result<Vec<PacketRecord>> {
+        self.send_command("listing the packets", SwitchCommand::Log)
     }
 
     /// Starts capturing packets into one pcap file per endpoint in `dir`, and returns their paths.
@@ -193,12 +196,14 @@ impl Switch {
     ///
     /// # Errors
     /// If a file cannot be created, or the thread is dead.
-    pub fn capture(&self, folder: &Path, now_ns: u64) -> Result<Vec<PathBuf>> {
+    pub fn capture(&self, dir: &Path, now_ns: u64) -> Result<Vec<PathBuf>> {
         let own_ns = u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let capture =
-            Capture::create(folder, &self.ids, now_ns.cast_signed() - own_ns.cast_signed())?;
-        self.ask("starting the packet capture", |reply| Command::Capture(Some(capture), reply))?;
-        Ok(self.ids.iter().map(|id| pcap::file(folder, id)).collect())
+            PacketCapture::create(dir, &self.ids, now_ns.cast_signed() - own_ns.cast_signed())?;
+        self.send_command("starting the packet capture", |reply| {
+            SwitchCommand::Capture(Some(capture), reply)
+        })?;
+        Ok(self.ids.iter().map(|id| pcap::pcap_path(dir, id)).collect())
     }
 
     /// Stops the capture and completes the files. Returns the number of packets missed because the
@@ -207,8 +212,9 @@ impl Switch {
     /// # Errors
     /// If the thread is dead.
     pub fn stop_capture(&self) -> Result<u64> {
-        let capture =
-            self.ask("stopping the packet capture", |reply| Command::Capture(None, reply))?;
+        let capture = self.send_command("stopping the packet capture", |reply| {
+            SwitchCommand::Capture(None, reply)
+        })?;
         Ok(capture.map_or(0, |capture| capture.n_missed()))
     }
 
@@ -219,23 +225,23 @@ impl Switch {
     ///
     /// # Errors
     /// If the thread is dead.
-    pub fn ask_before_packet(
+    pub fn set_packet_trigger(
         &self,
-        bound: Duration,
-        asker: impl Fn(&Passing<'_>) -> bool + Send + Sync + 'static,
+        max_hold: Duration,
+        should_hold: impl Fn(&PassingPacket<'_>) -> bool + Send + Sync + 'static,
     ) -> Result<()> {
         let ids = self.ids.clone();
-        let by_name = move |comer: &Comer| {
-            asker(&Passing {
-                from: &ids[comer.stream.from],
-                to: &ids[comer.stream.to],
-                bytes: comer.bytes,
-                number: comer.number,
+        let by_name = move |packet: &IncomingPacket| {
+            should_hold(&PassingPacket {
+                from: &ids[packet.stream.from],
+                to: &ids[packet.stream.to],
+                bytes: packet.bytes,
+                number: packet.number,
             })
         };
-        let bound_ns = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
-        self.ask("installing a packet trigger", |reply| {
-            Command::Ask(Arc::new(by_name), bound_ns, reply)
+        let max_hold_ns = u64::try_from(max_hold.as_nanos()).unwrap_or(u64::MAX);
+        self.send_command("installing a packet trigger", |reply| {
+            SwitchCommand::SetTrigger(Arc::new(by_name), max_hold_ns, reply)
         })
     }
 
@@ -244,8 +250,8 @@ impl Switch {
     ///
     /// # Errors
     /// If the thread is dead.
-    pub fn release(&self, number: u64) -> Result<Option<Released>> {
-        self.ask("releasing a held packet", |reply| Command::Release(number, reply))
+    pub fn release(&self, number: u64) -> Result<Option<ReleaseReport>> {
+        self.send_command("releasing a held packet", |reply| SwitchCommand::Release(number, reply))
     }
 
     /// Returns the seed of the links' random decisions.
@@ -254,7 +260,7 @@ impl Switch {
         self.seed
     }
 
-    fn place(&self, id: &str) -> Result<usize> {
+    fn endpoint_index(&self, id: &str) -> Result<usize> {
         let found = self.ids.iter().position(|known| known == id);
         found.ok_or_else(|| {
             Error::Unusable(format!(
@@ -264,19 +270,23 @@ impl Switch {
         })
     }
 
-    fn ask<T>(&self, what: &str, command: impl FnOnce(SyncSender<T>) -> Command) -> Result<T> {
-        let (reply, answer) = sync_channel(1);
+    fn send_command<T>(
+        &self,
+        action: &str,
+        command: impl FnOnce(SyncSender<T>) -> SwitchCommand,
+    ) -> Result<T> {
+        let (reply, receiver) = sync_channel(1);
         let commands = self.commands.as_ref().expect("the channel is closed by drop alone");
-        let dead = || Error::Unusable(format!("the switch's thread died while {what}"));
+        let dead = || Error::Unusable(format!("the switch's thread died while {action}"));
         commands.send(command(reply)).map_err(|_| dead())?;
-        self.ring();
-        await_answer(&answer, what)
+        self.wake_thread();
+        await_reply(&receiver, action)
     }
 
-    fn ring(&self) {
-        self.called.store(true, Ordering::Release);
+    fn wake_thread(&self) {
+        self.has_commands.store(true, Ordering::Release);
         // The write fails only if the eventfd counter is full, which also wakes the thread.
-        let _ = rustix::io::write(self.bell.as_fd(), &1u64.to_ne_bytes());
+        let _ = rustix::io::write(self.wake_fd.as_fd(), &1u64.to_ne_bytes());
     }
 }
 
@@ -293,7 +303,7 @@ impl fmt::Debug for Switch {
 impl Drop for Switch {
     fn drop(&mut self) {
         self.commands = None;
-        self.ring();
+        self.wake_thread();
         if let Some(thread) = self.thread.take() {
             // A panic of the thread was already reported, and the network is gone either way.
             let _ = thread.join();
@@ -301,14 +311,22 @@ impl Drop for Switch {
     }
 }
 
-fn await_answer<T>(answer: &Receiver<T>, what: &str) -> Result<T> {
-    match answer.recv_timeout(ANSWER_LIMIT) {
+fn await_reply<T>(answer: &Receiver<T>, action: &str) -> Result<T> {
+    match answer.recv_timeout(REPLY_TIMEOUT) {
         Ok(answer) => Ok(answer),
         Err(RecvTimeoutError::Timeout) => {
-            Err(Error::Late { what: what.into(), limit_ms: ANSWER_LIMIT.as_millis() as u64 })
+            Err(Error::Late { what: action.into(), limit_ms: REPLY_TIMEOUT.as_millis() as u64 })
         }
         Err(RecvTimeoutError::Disconnected) => {
-            Err(Error::Unusable(format!("the switch's thread died while {what}")))
+            Err(Error::Unusable(format!("the switch's thread died while {action}")))
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    DropCause as Cause, PacketRecord as Logged, PassingPacket as Passing,
+    ReleaseReport as Released, SwitchEndpoint as End, SwitchUpdate as Turned,
+    check_access as may_open, check_support as can_open,
+};

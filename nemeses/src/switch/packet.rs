@@ -8,16 +8,16 @@
 use std::net::Ipv4Addr;
 
 /// Size of `struct virtio_net_hdr`.
-pub(crate) const VNET: usize = 10;
+pub(crate) const VNET_BYTES: usize = 10;
 /// Size of an IPv4 header without options.
-const IPV4: usize = 20;
+const IPV4_BYTES: usize = 20;
 /// Size of a TCP header without options.
-const TCP: usize = 20;
+const TCP_BYTES: usize = 20;
 const NEEDS_CHECKSUM: u8 = 1;
 const GSO_TCP4: u8 = 1;
 /// Size of an ICMP header. Only echo reply and echo request carry application data (RFC 792).
-const ICMP: usize = 8;
-const ECHOES: [u8; 2] = [0, 8];
+const ICMP_BYTES: usize = 8;
+const ICMP_ECHO_TYPES: [u8; 2] = [0, 8];
 /// Flag in the GSO type of a frame whose connection uses explicit congestion notification.
 const GSO_ECN: u8 = 0x80;
 const MORE_FRAGMENTS_AND_OFFSET: u16 = 0x3fff;
@@ -40,7 +40,7 @@ pub(super) mod flag {
 /// The addresses and header offsets of an IPv4 packet. Offsets count from the start of the frame,
 /// including its virtio-net header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct PacketLayout {
     pub(crate) source: Ipv4Addr,
     pub(crate) destination: Ipv4Addr,
     pub(super) protocol: u8,
@@ -54,41 +54,43 @@ pub(crate) struct Layout {
 }
 
 /// Parses a frame's headers; returns `None` if it is not IPv4 or is truncated.
-pub(crate) fn layout(frame: &[u8]) -> Option<Layout> {
-    let ip = frame.get(VNET..)?;
-    if ip.len() < IPV4 || ip[0] >> 4 != 4 || usize::from(word(ip, 2)) != ip.len() {
+pub(crate) fn parse_layout(frame: &[u8]) -> Option<PacketLayout> {
+    let ip = frame.get(VNET_BYTES..)?;
+    if ip.len() < IPV4_BYTES || ip[0] >> 4 != 4 || usize::from(read_be16(ip, 2)) != ip.len() {
         return None;
     }
     let header = usize::from(ip[0] & 0xf) * 4;
-    if header < IPV4 || header > ip.len() {
+    if header < IPV4_BYTES || header > ip.len() {
         return None;
     }
-    let (fragment, protocol) = (word(ip, 6), ip[9]);
+    let (fragment, protocol) = (read_be16(ip, 6), ip[9]);
     let transport = &ip[header..];
     let has_ports = matches!(protocol, PROTOCOL_TCP | PROTOCOL_UDP)
         && fragment & FRAGMENT_OFFSET == 0
         && transport.len() >= 8;
     let transport_bytes = match protocol {
-        PROTOCOL_TCP if transport.len() >= TCP => usize::from(transport[12] >> 4) * 4,
+        PROTOCOL_TCP if transport.len() >= TCP_BYTES => usize::from(transport[12] >> 4) * 4,
         PROTOCOL_UDP => 8,
-        PROTOCOL_ICMP if transport.first().is_some_and(|kind| ECHOES.contains(kind)) => ICMP,
+        PROTOCOL_ICMP if transport.first().is_some_and(|kind| ICMP_ECHO_TYPES.contains(kind)) => {
+            ICMP_BYTES
+        }
         _ => 0,
     };
-    let whole = fragment & MORE_FRAGMENTS_AND_OFFSET == 0
+    let is_unfragmented = fragment & MORE_FRAGMENTS_AND_OFFSET == 0
         && (8..=transport.len()).contains(&transport_bytes);
-    Some(Layout {
-        source: address(ip, 12),
-        destination: address(ip, 16),
+    Some(PacketLayout {
+        source: read_address(ip, 12),
+        destination: read_address(ip, 16),
         protocol,
-        transport: VNET + header,
-        ports: has_ports.then(|| (word(transport, 0), word(transport, 2))),
-        payload: whole.then_some(VNET + header + transport_bytes),
+        transport: VNET_BYTES + header,
+        ports: has_ports.then(|| (read_be16(transport, 0), read_be16(transport, 2))),
+        payload: is_unfragmented.then_some(VNET_BYTES + header + transport_bytes),
     })
 }
 
 /// The TCP header fields needed to track a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Segment {
+pub(super) struct TcpSegment {
     pub(super) sequence: u32,
     pub(super) acknowledged: u32,
     pub(super) flags: u8,
@@ -97,23 +99,23 @@ pub(super) struct Segment {
 }
 
 /// Parses the TCP header; returns `None` unless the frame is an unfragmented TCP packet.
-pub(super) fn segment(frame: &[u8], layout: &Layout) -> Option<Segment> {
+pub(super) fn parse_tcp_segment(frame: &[u8], layout: &PacketLayout) -> Option<TcpSegment> {
     let payload = layout.payload.filter(|_| layout.protocol == PROTOCOL_TCP)?;
     let tcp = &frame[layout.transport..];
-    let (sequence, flags) = (double(tcp, 4), tcp[13]);
+    let (sequence, flags) = (read_be32(tcp, 4), tcp[13]);
     let counted = u32::from(flags & flag::SYN != 0) + u32::from(flags & flag::FIN != 0);
     let bytes = u32::try_from(frame.len() - payload).ok()?;
-    Some(Segment {
+    Some(TcpSegment {
         sequence,
-        acknowledged: double(tcp, 8),
+        acknowledged: read_be32(tcp, 8),
         flags,
         end: sequence.wrapping_add(bytes).wrapping_add(counted),
     })
 }
 
 /// Returns the payload size of each segment if the frame is a TCP/IPv4 segmentation offload frame.
-pub(super) fn large_send(frame: &[u8]) -> Option<usize> {
-    let vnet = frame.get(..VNET)?;
+pub(super) fn gso_segment_size(frame: &[u8]) -> Option<usize> {
+    let vnet = frame.get(..VNET_BYTES)?;
     let size = usize::from(u16::from_ne_bytes([vnet[4], vnet[5]]));
     (vnet[1] & !GSO_ECN == GSO_TCP4 && size > 0).then_some(size)
 }
@@ -121,31 +123,31 @@ pub(super) fn large_send(frame: &[u8]) -> Option<usize> {
 /// Completes an offloaded transport checksum and clears the flag in the virtio-net header. An
 /// offload frame is not split.
 pub(super) fn complete_checksum(frame: &mut [u8]) {
-    let Some(vnet) = frame.get(..VNET) else { return };
+    let Some(vnet) = frame.get(..VNET_BYTES) else { return };
     if vnet[0] & NEEDS_CHECKSUM == 0 {
         return;
     }
-    let start = VNET + usize::from(u16::from_ne_bytes([vnet[6], vnet[7]]));
+    let start = VNET_BYTES + usize::from(u16::from_ne_bytes([vnet[6], vnet[7]]));
     let field = start + usize::from(u16::from_ne_bytes([vnet[8], vnet[9]]));
     if field + 2 > frame.len() {
         return;
     }
     // The field already holds the pseudo-header sum, so include it in the total.
-    let udp = frame.get(VNET + 9) == Some(&PROTOCOL_UDP);
-    let sum = fold(sum(&frame[start..], 0));
-    put_checksum(&mut frame[field..field + 2], !sum, udp);
+    let udp = frame.get(VNET_BYTES + 9) == Some(&PROTOCOL_UDP);
+    let sum = fold_carries(ones_complement_sum(&frame[start..], 0));
+    write_checksum(&mut frame[field..field + 2], !sum, udp);
     frame[0] &= !NEEDS_CHECKSUM;
 }
 
 /// Recomputes the transport checksum of an unfragmented packet.
-pub(crate) fn renew_checksum(frame: &mut [u8], layout: &Layout) {
-    let at = match layout.protocol {
+pub(crate) fn recompute_checksum(frame: &mut [u8], layout: &PacketLayout) {
+    let offset = match layout.protocol {
         PROTOCOL_TCP => 16,
         PROTOCOL_UDP => 6,
         PROTOCOL_ICMP => 2,
         _ => return,
     };
-    let field = layout.transport + at;
+    let field = layout.transport + offset;
     if field + 2 > frame.len() {
         return;
     }
@@ -154,29 +156,32 @@ pub(crate) fn renew_checksum(frame: &mut [u8], layout: &Layout) {
     // The ICMP checksum has no pseudo-header.
     let pseudo = match layout.protocol {
         PROTOCOL_ICMP => 0,
-        protocol => sum(&frame[VNET + 12..VNET + 20], u64::from(protocol) + bytes as u64),
+        protocol => ones_complement_sum(
+            &frame[VNET_BYTES + 12..VNET_BYTES + 20],
+            u64::from(protocol) + bytes as u64,
+        ),
     };
-    let sum = fold(sum(&frame[layout.transport..], pseudo));
-    put_checksum(&mut frame[field..field + 2], !sum, layout.protocol == PROTOCOL_UDP);
+    let sum = fold_carries(ones_complement_sum(&frame[layout.transport..], pseudo));
+    write_checksum(&mut frame[field..field + 2], !sum, layout.protocol == PROTOCOL_UDP);
     frame[0] &= !NEEDS_CHECKSUM;
 }
 
 /// Recomputes the checksum of the IPv4 header, which ends at offset `transport`.
-pub(super) fn renew_header_checksum(frame: &mut [u8], transport: usize) {
-    frame[VNET + 10..VNET + 12].fill(0);
-    let sum = fold(sum(&frame[VNET..transport], 0));
-    put_checksum(&mut frame[VNET + 10..VNET + 12], !sum, false);
+pub(super) fn recompute_ip_checksum(frame: &mut [u8], transport: usize) {
+    frame[VNET_BYTES + 10..VNET_BYTES + 12].fill(0);
+    let sum = fold_carries(ones_complement_sum(&frame[VNET_BYTES..transport], 0));
+    write_checksum(&mut frame[VNET_BYTES + 10..VNET_BYTES + 12], !sum, false);
 }
 
 /// Writes a checksum. In UDP, 0 means "no checksum", so 0xffff is written instead (RFC 768).
-fn put_checksum(field: &mut [u8], checksum: u16, udp: bool) {
+fn write_checksum(field: &mut [u8], checksum: u16, udp: bool) {
     let written = if udp && checksum == 0 { u16::MAX } else { checksum };
     field.copy_from_slice(&written.to_be_bytes());
 }
 
 /// Adds the 16-bit words of `bytes` to `start` (RFC 1071). It reads eight bytes at a time, because
 /// an offload frame has up to 64 KiB.
-fn sum(bytes: &[u8], start: u64) -> u64 {
+fn ones_complement_sum(bytes: &[u8], start: u64) -> u64 {
     let mut words = bytes.chunks_exact(8);
     let mut sum = u128::from(start);
     for word in &mut words {
@@ -192,23 +197,23 @@ fn sum(bytes: &[u8], start: u64) -> u64 {
     (sum & 0xffff_ffff) + (sum >> 32)
 }
 
-fn fold(mut sum: u64) -> u16 {
+fn fold_carries(mut sum: u64) -> u16 {
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
     sum as u16
 }
 
-pub(super) fn word(bytes: &[u8], at: usize) -> u16 {
-    u16::from_be_bytes([bytes[at], bytes[at + 1]])
+pub(super) fn read_be16(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_be_bytes([bytes[offset], bytes[offset + 1]])
 }
 
-fn double(bytes: &[u8], at: usize) -> u32 {
-    u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+fn read_be32(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_be_bytes([bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]])
 }
 
-fn address(bytes: &[u8], at: usize) -> Ipv4Addr {
-    Ipv4Addr::from(double(bytes, at))
+fn read_address(bytes: &[u8], offset: usize) -> Ipv4Addr {
+    Ipv4Addr::from(read_be32(bytes, offset))
 }
 
 #[cfg(test)]
@@ -219,18 +224,19 @@ pub(super) mod tests {
     const TO: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 3);
 
     /// Builds an IPv4 frame with valid checksums.
-    pub(in crate::switch) fn packet(protocol: u8, transport: &[u8]) -> Vec<u8> {
-        let mut frame = vec![0; VNET + IPV4];
-        frame[VNET] = 0x45;
-        frame[VNET + 2..VNET + 4].copy_from_slice(&((IPV4 + transport.len()) as u16).to_be_bytes());
-        frame[VNET + 8] = 64;
-        frame[VNET + 9] = protocol;
-        frame[VNET + 12..VNET + 16].copy_from_slice(&FROM.octets());
-        frame[VNET + 16..VNET + 20].copy_from_slice(&TO.octets());
+    pub(in crate::switch) fn ipv4_frame(protocol: u8, transport: &[u8]) -> Vec<u8> {
+        let mut frame = vec![0; VNET_BYTES + IPV4_BYTES];
+        frame[VNET_BYTES] = 0x45;
+        frame[VNET_BYTES + 2..VNET_BYTES + 4]
+            .copy_from_slice(&((IPV4_BYTES + transport.len()) as u16).to_be_bytes());
+        frame[VNET_BYTES + 8] = 64;
+        frame[VNET_BYTES + 9] = protocol;
+        frame[VNET_BYTES + 12..VNET_BYTES + 16].copy_from_slice(&FROM.octets());
+        frame[VNET_BYTES + 16..VNET_BYTES + 20].copy_from_slice(&TO.octets());
         frame.extend_from_slice(transport);
-        renew_header_checksum(&mut frame, VNET + IPV4);
-        let layout = layout(&frame).unwrap();
-        renew_checksum(&mut frame, &layout);
+        recompute_ip_checksum(&mut frame, VNET_BYTES + IPV4_BYTES);
+        let layout = parse_layout(&frame).unwrap();
+        recompute_checksum(&mut frame, &layout);
         frame
     }
 
@@ -248,7 +254,7 @@ pub(super) mod tests {
         transport.extend_from_slice(&acknowledged.to_be_bytes());
         transport.extend_from_slice(&[0x50, flags, 4, 0, 0, 0, 0, 0]);
         transport.extend_from_slice(payload);
-        packet(PROTOCOL_TCP, &transport)
+        ipv4_frame(PROTOCOL_TCP, &transport)
     }
 
     pub(in crate::switch) fn udp(ports: (u16, u16), payload: &[u8]) -> Vec<u8> {
@@ -258,21 +264,21 @@ pub(super) mod tests {
         transport.extend_from_slice(&((8 + payload.len()) as u16).to_be_bytes());
         transport.extend_from_slice(&[0, 0]);
         transport.extend_from_slice(payload);
-        packet(PROTOCOL_UDP, &transport)
+        ipv4_frame(PROTOCOL_UDP, &transport)
     }
 
     /// Builds an ICMP frame with a valid checksum (RFC 792).
     pub(in crate::switch) fn icmp(kind: u8, payload: &[u8]) -> Vec<u8> {
-        packet(PROTOCOL_ICMP, &[&[kind, 0, 0, 0, 1, 2, 3, 4], payload].concat())
+        ipv4_frame(PROTOCOL_ICMP, &[&[kind, 0, 0, 0, 1, 2, 3, 4], payload].concat())
     }
 
     /// Reference checksum, two bytes at a time (RFC 1071, section 1); returns 0 for a valid packet.
-    pub(in crate::switch) fn remainder(frame: &[u8]) -> u16 {
-        let layout = layout(frame).unwrap();
+    pub(in crate::switch) fn checksum_remainder(frame: &[u8]) -> u16 {
+        let layout = parse_layout(frame).unwrap();
         let transport = &frame[layout.transport..];
         let mut bytes = Vec::new();
         if layout.protocol != PROTOCOL_ICMP {
-            bytes.extend_from_slice(&frame[VNET + 12..VNET + 20]);
+            bytes.extend_from_slice(&frame[VNET_BYTES + 12..VNET_BYTES + 20]);
             bytes.extend_from_slice(&[0, layout.protocol]);
             bytes.extend_from_slice(&(transport.len() as u16).to_be_bytes());
         }
@@ -288,28 +294,31 @@ pub(super) mod tests {
 
     /// Converts a frame to the form that a kernel with checksum offload sends.
     pub(in crate::switch) fn without_checksum(mut frame: Vec<u8>) -> Vec<u8> {
-        let layout = layout(&frame).unwrap();
+        let layout = parse_layout(&frame).unwrap();
         let offset: u16 = if layout.protocol == PROTOCOL_TCP { 16 } else { 6 };
         let bytes = (frame.len() - layout.transport) as u64;
-        let pseudo = fold(sum(&frame[VNET + 12..VNET + 20], u64::from(layout.protocol) + bytes));
+        let pseudo = fold_carries(ones_complement_sum(
+            &frame[VNET_BYTES + 12..VNET_BYTES + 20],
+            u64::from(layout.protocol) + bytes,
+        ));
         let field = layout.transport + usize::from(offset);
         frame[field..field + 2].copy_from_slice(&pseudo.to_be_bytes());
         frame[0] = NEEDS_CHECKSUM;
-        frame[6..8].copy_from_slice(&((layout.transport - VNET) as u16).to_ne_bytes());
+        frame[6..8].copy_from_slice(&((layout.transport - VNET_BYTES) as u16).to_ne_bytes());
         frame[8..10].copy_from_slice(&offset.to_ne_bytes());
         frame
     }
 
     #[test]
-    fn a_completed_checksum_is_the_one_of_the_book() {
+    fn completed_checksum_matches_the_reference() {
         for n_bytes in [0, 1, 2, 7, 8, 9, 1400, 65_000] {
             let payload: Vec<u8> = (0..n_bytes).map(|n: u32| (n * 31 + 200) as u8).collect();
             for whole in [tcp((1, 2), 3, 4, flag::ACK, &payload), udp((1, 2), &payload)] {
-                assert_eq!(remainder(&whole), 0, "{n_bytes}");
+                assert_eq!(checksum_remainder(&whole), 0, "{n_bytes}");
                 let mut completed = without_checksum(whole.clone());
                 assert_ne!(completed, whole);
                 complete_checksum(&mut completed);
-                assert_eq!(completed[VNET..], whole[VNET..], "{n_bytes}");
+                assert_eq!(completed[VNET_BYTES..], whole[VNET_BYTES..], "{n_bytes}");
                 let again = completed.clone();
                 complete_checksum(&mut completed);
                 assert_eq!(completed, again, "once is enough");
@@ -320,54 +329,54 @@ pub(super) mod tests {
     #[test]
     fn finds_ports_flags_and_payload() {
         let frame = tcp((4000, 80), 100, 7, flag::SYN | flag::ACK, b"abc");
-        let found = layout(&frame).unwrap();
+        let found = parse_layout(&frame).unwrap();
         assert_eq!((found.source, found.destination, found.ports), (FROM, TO, Some((4000, 80))));
         assert_eq!(found.payload.map(|at| &frame[at..]), Some(&b"abc"[..]));
-        let segment = segment(&frame, &found).unwrap();
+        let segment = parse_tcp_segment(&frame, &found).unwrap();
         assert_eq!((segment.sequence, segment.acknowledged, segment.end), (100, 7, 104));
     }
 
     #[test]
-    fn echoes_have_a_payload_and_no_ports_and_errors_quote_what_is_none() {
+    fn only_icmp_echoes_have_a_payload_and_none_has_ports() {
         for (kind, payload) in [(8, Some(&b"abc"[..])), (0, Some(b"abc")), (3, None)] {
             let frame = icmp(kind, b"abc");
-            let found = layout(&frame).unwrap();
+            let found = parse_layout(&frame).unwrap();
             assert_eq!(
                 (found.ports, found.payload.map(|at| &frame[at..])),
                 (None, payload),
                 "kind {kind}"
             );
-            assert_eq!(remainder(&frame), 0, "kind {kind}");
+            assert_eq!(checksum_remainder(&frame), 0, "kind {kind}");
         }
     }
 
     #[test]
-    fn rubbish_has_no_layout() {
+    fn malformed_frames_have_no_layout() {
         let good = tcp((1, 2), 3, 4, flag::ACK, b"abc");
         for length in 0..good.len() {
-            assert_eq!(layout(&good[..length]), None, "{length} bytes");
+            assert_eq!(parse_layout(&good[..length]), None, "{length} bytes");
         }
         let mut six = good.clone();
-        six[VNET] = 0x65;
+        six[VNET_BYTES] = 0x65;
         let mut long_header = good.clone();
-        long_header[VNET] = 0x4f;
+        long_header[VNET_BYTES] = 0x4f;
         let mut short_header = good.clone();
-        short_header[VNET] = 0x41;
-        assert_eq!((layout(&six), layout(&short_header)), (None, None));
-        assert!(layout(&long_header).is_none_or(|found| found.payload.is_none()));
+        short_header[VNET_BYTES] = 0x41;
+        assert_eq!((parse_layout(&six), parse_layout(&short_header)), (None, None));
+        assert!(parse_layout(&long_header).is_none_or(|found| found.payload.is_none()));
         let mut wrong_offset = good.clone();
-        wrong_offset[VNET + IPV4 + 12] = 0xf0;
-        let found = layout(&wrong_offset).unwrap();
-        assert_eq!((found.payload, segment(&wrong_offset, &found)), (None, None));
+        wrong_offset[VNET_BYTES + IPV4_BYTES + 12] = 0xf0;
+        let found = parse_layout(&wrong_offset).unwrap();
+        assert_eq!((found.payload, parse_tcp_segment(&wrong_offset, &found)), (None, None));
     }
 
     #[test]
     fn a_later_fragment_has_no_ports() {
         let mut frame = udp((1, 2), b"abc");
-        frame[VNET + 7] = 1;
-        assert_eq!(layout(&frame).unwrap().ports, None);
-        frame[VNET + 6..VNET + 8].copy_from_slice(&[0x20, 0]);
-        let first = layout(&frame).unwrap();
+        frame[VNET_BYTES + 7] = 1;
+        assert_eq!(parse_layout(&frame).unwrap().ports, None);
+        frame[VNET_BYTES + 6..VNET_BYTES + 8].copy_from_slice(&[0x20, 0]);
+        let first = parse_layout(&frame).unwrap();
         assert_eq!((first.ports, first.payload), (Some((1, 2)), None));
     }
 }

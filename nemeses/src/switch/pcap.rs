@@ -13,7 +13,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use super::packet::{VNET, complete_checksum};
+use super::packet::{VNET_BYTES, complete_checksum};
 use crate::{Error, Result};
 
 /// The pcap magic number that selects nanosecond timestamps.
@@ -23,52 +23,59 @@ const SNAP_BYTES: u32 = 1 << 18;
 /// The pcap link type for raw IP packets without a link layer (LINKTYPE_RAW).
 const LINK_RAW: u32 = 101;
 /// Capacity of the writer thread's queue, in packets.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// Idle time after which the writer thread flushes the files.
-const FLUSH: Duration = Duration::from_millis(200);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
 
-struct Packet {
-    end: usize,
+struct CapturedPacket {
+    endpoint: usize,
     time_ns: u64,
     frame: Vec<u8>,
 }
 
 /// A running packet capture: the writer thread and its queue.
 #[derive(Debug)]
-pub(super) struct Capture {
-    queue: Option<SyncSender<Packet>>,
+pub(super) struct PacketCapture {
+    queue: Option<SyncSender<CapturedPacket>>,
     writer: Option<JoinHandle<io::Result<()>>>,
     n_missed: u64,
-    ahead_ns: i64,
+    time_offset_ns: i64,
 }
 
-impl Capture {
+impl PacketCapture {
     /// Creates `NAME.pcap` in `dir` for each name. `time_offset_ns` is added to the switch's
     /// timestamps.
     ///
     /// # Errors
     /// If a file cannot be created.
-    pub(super) fn create(folder: &Path, names: &[String], ahead_ns: i64) -> Result<Capture> {
+    pub(super) fn create(
+        dir: &Path,
+        names: &[String],
+        time_offset_ns: i64,
+    ) -> Result<PacketCapture> {
         let create = |name: &String| -> Result<BufWriter<File>> {
-            let path = file(folder, name);
+            let path = pcap_path(dir, name);
             let fail = || format!("create {}", path.display());
             let mut file = BufWriter::new(File::create(&path).map_err(Error::system(fail()))?);
             write_header(&mut file).map_err(Error::system(fail()))?;
             Ok(file)
         };
         let files = names.iter().map(create).collect::<Result<Vec<_>>>()?;
-        let (queue, packets) = sync_channel(QUEUE);
+        let (queue, packets) = sync_channel(QUEUE_CAPACITY);
         let writer = thread::Builder::new()
             .name("pcap".into())
-            .spawn(move || write_all(files, &packets))
+            .spawn(move || run_writer(files, &packets))
             .map_err(Error::system("start the packet capture thread"))?;
-        Ok(Capture { queue: Some(queue), writer: Some(writer), n_missed: 0, ahead_ns })
+        Ok(PacketCapture { queue: Some(queue), writer: Some(writer), n_missed: 0, time_offset_ns })
     }
 
     /// Queues a copy of a packet that `endpoint` sent or received.
-    pub(super) fn add(&mut self, end: usize, time_ns: u64, frame: &[u8]) {
-        let (frame, time_ns) = (frame.to_vec(), time_ns.saturating_add_signed(self.ahead_ns));
-        let sent = self.queue.as_ref().map(|queue| queue.try_send(Packet { end, time_ns, frame }));
+    pub(super) fn record(&mut self, endpoint: usize, time_ns: u64, frame: &[u8]) {
+        let (frame, time_ns) = (frame.to_vec(), time_ns.saturating_add_signed(self.time_offset_ns));
+        let sent = self
+            .queue
+            .as_ref()
+            .map(|queue| queue.try_send(CapturedPacket { endpoint, time_ns, frame }));
         if !matches!(sent, Some(Ok(()))) {
             self.n_missed += 1;
         }
@@ -80,7 +87,7 @@ impl Capture {
     }
 }
 
-impl Drop for Capture {
+impl Drop for PacketCapture {
     fn drop(&mut self) {
         self.queue = None;
         match self.writer.take().map(JoinHandle::join) {
@@ -94,17 +101,20 @@ impl Drop for Capture {
     }
 }
 
-pub(super) fn file(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{name}.pcap"))
+pub(super) fn pcap_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{name}.pcap"))
 }
 
-fn write_all(mut files: Vec<BufWriter<File>>, packets: &Receiver<Packet>) -> io::Result<()> {
+fn run_writer(
+    mut files: Vec<BufWriter<File>>,
+    packets: &Receiver<CapturedPacket>,
+) -> io::Result<()> {
     loop {
-        match packets.recv_timeout(FLUSH) {
-            Ok(Packet { end, time_ns, mut frame }) => {
+        match packets.recv_timeout(FLUSH_INTERVAL) {
+            Ok(CapturedPacket { endpoint, time_ns, mut frame }) => {
                 complete_checksum(&mut frame);
-                if let Some(file) = files.get_mut(end) {
-                    write_packet(file, time_ns, &frame[VNET..])?;
+                if let Some(file) = files.get_mut(endpoint) {
+                    write_packet(file, time_ns, &frame[VNET_BYTES..])?;
                 }
             }
             Err(RecvTimeoutError::Timeout) => files.iter_mut().try_for_each(BufWriter::flush)?,
@@ -124,9 +134,10 @@ fn write_header(file: &mut impl Write) -> io::Result<()> {
 }
 
 fn write_packet(file: &mut impl Write, time_ns: u64, packet: &[u8]) -> io::Result<()> {
-    let (seconds, rest) = ((time_ns / 1_000_000_000) as u32, (time_ns % 1_000_000_000) as u32);
+    let (seconds, nanoseconds) =
+        ((time_ns / 1_000_000_000) as u32, (time_ns % 1_000_000_000) as u32);
     let length = packet.len() as u32;
-    for field in [seconds, rest, length, length] {
+    for field in [seconds, nanoseconds, length, length] {
         file.write_all(&field.to_le_bytes())?;
     }
     file.write_all(packet)
@@ -134,29 +145,29 @@ fn write_packet(file: &mut impl Write, time_ns: u64, packet: &[u8]) -> io::Resul
 
 #[cfg(test)]
 mod tests {
-    use super::super::packet::tests::{remainder, tcp, without_checksum};
+    use super::super::packet::tests::{checksum_remainder, tcp, without_checksum};
     use super::*;
 
     #[test]
-    fn writes_what_the_format_says_with_whole_checksums() {
-        let folder = tempfile::tempdir().unwrap();
+    fn writes_the_pcap_format_with_complete_checksums() {
+        let dir = tempfile::tempdir().unwrap();
         let frame = without_checksum(tcp((4000, 80), 1, 2, 16, b"abc"));
         let mut capture =
-            Capture::create(folder.path(), &["n1".into(), "n2".into()], 2_000_000_003).unwrap();
-        capture.add(1, 1_000_000_004, &frame);
+            PacketCapture::create(dir.path(), &["n1".into(), "n2".into()], 2_000_000_003).unwrap();
+        capture.record(1, 1_000_000_004, &frame);
         assert_eq!(capture.n_missed(), 0);
         drop(capture);
-        let bytes = std::fs::read(file(folder.path(), "n2")).unwrap();
+        let bytes = std::fs::read(pcap_path(dir.path(), "n2")).unwrap();
         assert_eq!(bytes[..8], [0x4d, 0x3c, 0xb2, 0xa1, 2, 0, 4, 0]);
         assert_eq!((bytes[20], bytes.len()), (101, 24 + 16 + 43));
         assert_eq!(bytes[24..40], [3, 0, 0, 0, 7, 0, 0, 0, 43, 0, 0, 0, 43, 0, 0, 0]);
-        assert_eq!(remainder(&[&[0; VNET], &bytes[40..]].concat()), 0);
-        assert_eq!(std::fs::read(file(folder.path(), "n1")).unwrap().len(), 24);
+        assert_eq!(checksum_remainder(&[&[0; VNET_BYTES], &bytes[40..]].concat()), 0);
+        assert_eq!(std::fs::read(pcap_path(dir.path(), "n1")).unwrap().len(), 24);
     }
 
     #[test]
-    fn says_which_file_it_cannot_create() {
-        let error = Capture::create(Path::new("/nowhere"), &["n1".into()], 0).unwrap_err();
+    fn error_names_the_file_that_cannot_be_created() {
+        let error = PacketCapture::create(Path::new("/nowhere"), &["n1".into()], 0).unwrap_err();
         assert!(error.to_string().starts_with("cannot create /nowhere/n1.pcap: "));
     }
 }

@@ -5,30 +5,30 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::line::Cause;
-use crate::link::Quality;
+use super::link_model::DropCause;
+use crate::link_quality::LinkQuality;
 
 /// The quality of every directed link. The switch replaces the whole table on a change.
 #[derive(Debug, Default)]
-pub(super) struct Table {
-    n_ends: usize,
+pub(super) struct LinkTable {
+    n_endpoints: usize,
     /// Indexed by `from * n_endpoints + to`; `None` for a healthy link.
-    links: Vec<Option<Box<Quality>>>,
+    links: Vec<Option<Box<LinkQuality>>>,
 }
 
-impl Table {
-    pub(super) fn new(n_ends: usize) -> Table {
-        Table { n_ends, links: (0..n_ends * n_ends).map(|_| None).collect() }
+impl LinkTable {
+    pub(super) fn new(n_endpoints: usize) -> LinkTable {
+        LinkTable { n_endpoints, links: (0..n_endpoints * n_endpoints).map(|_| None).collect() }
     }
 
-    pub(super) fn set(&mut self, from: usize, to: usize, quality: &Quality) {
-        self.links[from * self.n_ends + to] =
+    pub(super) fn set(&mut self, from: usize, to: usize, quality: &LinkQuality) {
+        self.links[from * self.n_endpoints + to] =
             (!quality.is_healthy()).then(|| Box::new(quality.clone()));
     }
 
     /// Returns the quality of a link, or `None` if the link is healthy.
-    pub(super) fn get(&self, from: usize, to: usize) -> Option<&Quality> {
-        self.links.get(from * self.n_ends + to)?.as_deref()
+    pub(super) fn get(&self, from: usize, to: usize) -> Option<&LinkQuality> {
+        self.links.get(from * self.n_endpoints + to)?.as_deref()
     }
 }
 
@@ -42,7 +42,7 @@ pub struct LinkCounts {
     pub bytes: u64,
     /// Packets not delivered, by cause.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub lost: BTreeMap<Cause, u64>,
+    pub lost: BTreeMap<DropCause, u64>,
     /// Packets delivered twice.
     pub duplicated: u64,
     /// Packets delayed so that later packets could overtake them.
@@ -52,7 +52,7 @@ pub struct LinkCounts {
 }
 
 impl LinkCounts {
-    pub(super) fn lose(&mut self, cause: Cause, n_packets: u64) {
+    pub(super) fn record_loss(&mut self, cause: DropCause, n_packets: u64) {
         *self.lost.entry(cause).or_default() += n_packets;
     }
 }

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use rustix::fs::{Mode, OFlags};
 
-use crate::netlink::Netlink;
+use crate::netlink::NetlinkSocket;
 use crate::{Error, Result, netns};
 
 /// Path of the TUN clone device.
@@ -34,7 +34,7 @@ nix::ioctl_write_int_bad!(set_offload, libc::TUNSETOFFLOAD);
 pub(super) fn open(namespace: impl AsFd, address: Ipv4Addr, gateway: Ipv4Addr) -> Result<OwnedFd> {
     netns::in_namespace(namespace, || {
         let device = open_device("eth0")?;
-        let mut netlink = Netlink::open()?;
+        let mut netlink = NetlinkSocket::open()?;
         let link = netlink.index("eth0")?;
         netlink.set_queue_length(link, QUEUE_PACKETS)?;
         netlink.set_link(link, true)?;
@@ -48,7 +48,7 @@ pub(super) fn open(namespace: impl AsFd, address: Ipv4Addr, gateway: Ipv4Addr) -
 ///
 /// # Errors
 /// If the file cannot be opened.
-pub fn may_open() -> Result<()> {
+pub fn check_access() -> Result<()> {
     open_file().map(drop)
 }
 
@@ -56,7 +56,7 @@ pub fn may_open() -> Result<()> {
 ///
 /// # Errors
 /// Names the step that failed; the caller suggests the fix.
-pub fn can_open() -> Result<()> {
+pub fn check_support() -> Result<()> {
     netns::in_namespace(netns::new_namespace()?, || open_device("eth0").map(drop))?
 }
 

@@ -2,13 +2,13 @@
 //!
 //! | system call | reason | handled by |
 //! |---|---|---|
-//! | `sync`, `syncfs` | FUSE does not pass them to the disk | the disk server ([`disk::whole`](crate::disk::whole)) |
+//! | `sync`, `syncfs` | FUSE does not pass them to the disk | the disk server ([`disk::syncfs`](crate::disk::syncfs)) |
 //! | waits with a wall-clock deadline | the kernel compares the deadline with the real clock | the node's init process |
 //!
 //! A process can have only one seccomp listener. If the node has a simulated disk, the disk server
 //! receives all calls and forwards the timed waits to the init process.
 
-mod waits;
+mod timed_waits;
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,16 +16,16 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-pub use self::waits::UNMOVED_WAIT;
-use self::waits::Waits;
+use self::timed_waits::TimedWaitHandler;
+pub use self::timed_waits::UNMOVED_WAIT;
 use crate::error::{Error, Result};
-use crate::seccomp::{Call, Listener, Rule};
+use crate::seccomp::{PendingSyscall, SeccompListener, SeccompRule};
 
 /// The descriptors that the disk server needs to handle a node's intercepted system calls; see
-/// [`Disk::heed_calls`](crate::disk::Disk::heed_calls).
+/// [`SimulatedDisk::handle_syscalls`](crate::disk::DurabilityTracker::handle_syscalls).
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct DiskCalls {
+pub struct DiskSyscallFds {
     /// The seccomp listener that receives all intercepted calls.
     pub listener: OwnedFd,
     /// The socket on which the disk server forwards calls to the node's init process.
@@ -40,32 +40,32 @@ pub struct DiskCalls {
 ///
 /// # Errors
 /// If the kernel is older than 5.0, or a container engine has already installed a listener.
-pub fn intercept(clock: Option<&Path>, has_disk: bool) -> Result<Option<DiskCalls>> {
-    let mut rules: Vec<Rule> = Vec::new();
+pub fn intercept(clock_page: Option<&Path>, has_disk: bool) -> Result<Option<DiskSyscallFds>> {
+    let mut rules: Vec<SeccompRule> = Vec::new();
     if has_disk {
-        rules.extend(crate::disk::whole::rules());
+        rules.extend(crate::disk::syncfs::sync_rules());
     }
-    if clock.is_some() {
-        rules.extend(waits::rules());
+    if clock_page.is_some() {
+        rules.extend(timed_waits::seccomp_rules());
     }
     if rules.is_empty() {
         return Ok(None);
     }
-    let start = || -> io::Result<Option<DiskCalls>> {
-        let page = clock.map(File::open).transpose()?;
+    let start = || -> io::Result<Option<DiskSyscallFds>> {
+        let page = clock_page.map(File::open).transpose()?;
         // A thread that is blocked in a timed wait must still react to signals and pauses.
-        let listener = Listener::install(&rules, page.is_some())?;
-        let waits = page.map(|page| Waits::start(listener.clone(), page)).transpose()?;
+        let listener = SeccompListener::install(&rules, page.is_some())?;
+        let waits = page.map(|page| TimedWaitHandler::start(listener.clone(), page)).transpose()?;
         let sockets = has_disk.then(UnixStream::pair).transpose()?;
         let (forwarded, forward) = sockets.unzip();
         let for_server = listener.try_clone_fd()?;
-        let serve = move || serve(&listener, forwarded, waits.as_ref());
+        let serve = move || serve_syscalls(&listener, forwarded, waits.as_ref());
         std::thread::Builder::new().name("syscalls".into()).spawn(serve)?;
-        Ok(forward.map(|forward| DiskCalls { listener: for_server, forward: forward.into() }))
+        Ok(forward.map(|forward| DiskSyscallFds { listener: for_server, forward: forward.into() }))
     };
     start().map_err(|error| {
-        if clock.is_some() {
-            waits::report_unmoved("timed waits");
+        if clock_page.is_some() {
+            timed_waits::report_unskewed_wait("timed waits");
         }
         Error::system("intercept system calls")(error)
     })
@@ -73,13 +73,17 @@ pub fn intercept(clock: Option<&Path>, has_disk: bool) -> Result<Option<DiskCall
 
 /// Handles system calls until the init process exits. Reads them from `forwarded` if it is given,
 /// otherwise from the listener.
-fn serve(listener: &Listener, mut forwarded: Option<UnixStream>, waits: Option<&Waits>) {
+fn serve_syscalls(
+    listener: &SeccompListener,
+    mut forwarded: Option<UnixStream>,
+    waits: Option<&TimedWaitHandler>,
+) {
     loop {
         let call = match &mut forwarded {
             Some(socket) => {
-                let mut bytes = [0; Call::BYTES];
+                let mut bytes = [0; PendingSyscall::ENCODED_BYTES];
                 let Ok(()) = socket.read_exact(&mut bytes) else { return };
-                Call::from_bytes(&bytes)
+                PendingSyscall::from_bytes(&bytes)
             }
             None => match listener.receive() {
                 Ok(call) => call,
@@ -88,7 +92,7 @@ fn serve(listener: &Listener, mut forwarded: Option<UnixStream>, waits: Option<&
             },
         };
         match waits {
-            Some(waits) => waits.answer(&call),
+            Some(waits) => waits.handle_syscall(&call),
             None => listener.pass_to_kernel(&call),
         }
     }

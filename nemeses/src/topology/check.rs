@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::subnets::AddressPlan;
-use super::{Tier, Topology};
-use crate::link::CLIENTS;
+use super::{DomainTier, Topology};
+use crate::link_quality::CLIENTS;
 use crate::ordered::Gather;
 
 /// Maximum number of nodes; the same limit applies to every cluster.
@@ -34,17 +34,17 @@ impl Topology {
         if !(1..=SPINES_MAX).contains(&self.spines) {
             return Err(format!("`spines` is {}; it must be from 1 to {SPINES_MAX}", self.spines));
         }
-        for (_, us, name, _) in self.latencies() {
+        for (_, us, name, _) in self.latencies_by_tier() {
             if us > LATENCY_US_MAX {
                 return Err(format!(
                     "`latency_us` is {us} between {name}; it must be at most {LATENCY_US_MAX}"
                 ));
             }
         }
-        self.check_names()?;
+        self.check_domain_names()?;
         self.check_nodes()?;
         self.check_latency()?;
-        AddressPlan::carve(self).map(drop)
+        AddressPlan::allocate(self).map(drop)
     }
 
     /// Checks that the topology lists exactly the cluster's `nodes`.
@@ -53,9 +53,9 @@ impl Topology {
     /// Names the node that is missing, or that does not exist.
     pub fn check_cluster(&self, nodes: &[String]) -> Result<(), String> {
         let placed: BTreeSet<&String> = self.racks.iter().flat_map(|rack| &rack.nodes).gather();
-        if let Some(stranger) = placed.iter().find(|node| !nodes.contains(node)) {
+        if let Some(unknown) = placed.iter().find(|node| !nodes.contains(node)) {
             return Err(format!(
-                "the topology lists the node `{stranger}`, but the cluster has only {} nodes: n1 \
+                "the topology lists the node `{unknown}`, but the cluster has only {} nodes: n1 \
                  to n{}",
                 nodes.len(),
                 nodes.len()
@@ -71,44 +71,47 @@ impl Topology {
     /// separated at that tier. Such settings are allowed, so that one table fits clusters of any
     /// size.
     #[must_use]
-    pub fn idle_latencies(&self) -> Vec<String> {
-        let divides = |tier: Tier| {
+    pub fn unused_latency_warnings(&self) -> Vec<String> {
+        let divides = |tier: DomainTier| {
             let mut pairs =
                 self.racks.iter().flat_map(|from| self.racks.iter().map(move |to| (from, to)));
-            pairs.any(|(from, to)| from.divided_from(to) == Some(tier))
+            pairs.any(|(from, to)| from.separating_tier(to) == Some(tier))
         };
-        let idle = self.latencies().into_iter().filter(|(tier, us, ..)| *us > 0 && !divides(*tier));
-        idle.map(|(_, us, name, which)| {
-            format!("`latency_us` is {us} between {name}, but this topology does not have {which}")
+        let unused = self
+            .latencies_by_tier()
+            .into_iter()
+            .filter(|(tier, us, ..)| *us > 0 && !divides(*tier));
+        unused.map(|(_, us, name, requirement)| {
+            format!("`latency_us` is {us} between {name}, but this topology does not have {requirement}")
         })
         .collect()
     }
 
     /// Rejects a topology in which latencies are set but none has any effect.
     fn check_latency(&self) -> Result<(), String> {
-        let n_times = self.latencies().iter().filter(|(_, us, ..)| *us > 0).count();
-        let mut idle = self.idle_latencies();
-        if n_times > 0 && idle.len() == n_times {
-            return Err(idle.swap_remove(0));
+        let n_latencies = self.latencies_by_tier().iter().filter(|(_, us, ..)| *us > 0).count();
+        let mut unused = self.unused_latency_warnings();
+        if n_latencies > 0 && unused.len() == n_latencies {
+            return Err(unused.swap_remove(0));
         }
         Ok(())
     }
 
     /// Returns, for each tier, its latency, its plural name, and a description of the domains that
     /// the latency requires.
-    fn latencies(&self) -> [(Tier, u64, &'static str, &'static str); 3] {
+    fn latencies_by_tier(&self) -> [(DomainTier, u64, &'static str, &'static str); 3] {
         [
-            (Tier::Rack, self.latency.racks, "racks", "two racks in the same zone"),
-            (Tier::Zone, self.latency.zones, "zones", "two zones in the same region"),
-            (Tier::Region, self.latency.regions, "regions", "two regions"),
+            (DomainTier::Rack, self.latency.racks, "racks", "two racks in the same zone"),
+            (DomainTier::Zone, self.latency.zones, "zones", "two zones in the same region"),
+            (DomainTier::Region, self.latency.regions, "regions", "two regions"),
         ]
     }
 
-    fn check_names(&self) -> Result<(), String> {
-        let mut tiers: BTreeMap<&str, Tier> = BTreeMap::new();
-        for tier in Tier::ALL {
+    fn check_domain_names(&self) -> Result<(), String> {
+        let mut tiers: BTreeMap<&str, DomainTier> = BTreeMap::new();
+        for tier in DomainTier::ALL {
             for name in self.domains(tier) {
-                check_name(name)?;
+                check_domain_name(name)?;
                 if let Some(other) = tiers.insert(name, tier) {
                     return Err(format!(
                         "`{name}` is both a {other} and a {tier}; give each domain its own name"
@@ -159,10 +162,11 @@ impl Topology {
 }
 
 /// Checks that a domain name is short and safe to use in command lines and HTML pages.
-fn check_name(name: &str) -> Result<(), String> {
-    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-    let fits = (1..=32).contains(&name.len()) && name.bytes().all(plain) && name != CLIENTS;
-    if fits {
+fn check_domain_name(name: &str) -> Result<(), String> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    let is_valid =
+        (1..=32).contains(&name.len()) && name.bytes().all(is_allowed) && name != CLIENTS;
+    if is_valid {
         return Ok(());
     }
     Err(format!(

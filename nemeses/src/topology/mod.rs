@@ -20,18 +20,18 @@
 //! is unsuitable: its hash seed is private, so the links affected by a failed spine could not be
 //! predicted.
 //!
-//! - [`Topology`], [`Rack`], [`Tier`]: the domains and their nodes
+//! - [`Topology`], [`Rack`], [`DomainTier`]: the domains and their nodes
 //! - `shape`: the `3x2` shorthand; `syntax`: the table in a plan; `check`: validation
 //! - [`subnets`]: the division of one network into subnets
 //! - `routes`: spine selection, and the links affected by a domain's failure or latency
 
 mod check;
+mod routes;
 mod shape;
 pub mod subnets;
+mod syntax;
 #[cfg(test)]
 mod tests;
-mod ways;
-mod written;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,20 +39,20 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::shape::Shape;
+pub use self::shape::TopologyShape;
 use self::subnets::Cidr;
-use self::written::Table;
+use self::syntax::TopologyTable;
 
 /// How the nodes of a cluster are spread over failure domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "written::Written", into = "Table")]
+#[serde(try_from = "syntax::RawTopology", into = "TopologyTable")]
 pub struct Topology {
     /// The network from which the rack subnets are allocated.
     pub cidr: Cidr,
     /// Number of spine switches that connect the leaves.
     pub spines: u32,
     /// One-way latency between failure domains.
-    pub latency: Latency,
+    pub latency: DomainLatency,
     /// The racks, which together contain every node.
     pub racks: Vec<Rack>,
 }
@@ -64,10 +64,10 @@ pub struct Rack {
     /// The rack's name, unique among all failure domains.
     pub name: String,
     /// The zone that contains the rack.
-    #[serde(default = "written::only_zone")]
+    #[serde(default = "syntax::default_zone")]
     pub zone: String,
     /// The region that contains the rack's zone.
-    #[serde(default = "written::only_region")]
+    #[serde(default = "syntax::default_region")]
     pub region: String,
     /// The nodes in the rack.
     pub nodes: Vec<String>,
@@ -77,7 +77,8 @@ pub struct Rack {
 /// between clients and nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-pub struct Latency {
+#[schemars(rename = "Latency")]
+pub struct DomainLatency {
     /// Between racks of the same zone.
     pub racks: u64,
     /// Between zones of the same region.
@@ -91,7 +92,8 @@ pub struct Latency {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum Tier {
+#[schemars(rename = "Tier")]
+pub enum DomainTier {
     /// Nodes behind one leaf.
     Rack,
     /// Racks that share power and building.
@@ -100,49 +102,49 @@ pub enum Tier {
     Region,
 }
 
-impl Tier {
+impl DomainTier {
     /// All tiers, from the smallest to the largest.
-    pub const ALL: [Tier; 3] = [Tier::Rack, Tier::Zone, Tier::Region];
+    pub const ALL: [DomainTier; 3] = [DomainTier::Rack, DomainTier::Zone, DomainTier::Region];
 
     /// Returns the tier's name as used in flags and messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Tier::Rack => "rack",
-            Tier::Zone => "zone",
-            Tier::Region => "region",
+            DomainTier::Rack => "rack",
+            DomainTier::Zone => "zone",
+            DomainTier::Region => "region",
         }
     }
 }
 
-impl fmt::Display for Tier {
+impl fmt::Display for DomainTier {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(self.name())
     }
 }
 
-impl Latency {
+impl DomainLatency {
     /// Returns whether all latencies are zero.
     #[must_use]
     pub fn is_none(&self) -> bool {
-        *self == Latency::default()
+        *self == DomainLatency::default()
     }
 }
 
 impl Rack {
     /// Returns the name of the rack, its zone or its region, depending on `tier`.
     #[must_use]
-    pub fn domain(&self, tier: Tier) -> &str {
+    pub fn domain(&self, tier: DomainTier) -> &str {
         match tier {
-            Tier::Rack => &self.name,
-            Tier::Zone => &self.zone,
-            Tier::Region => &self.region,
+            DomainTier::Rack => &self.name,
+            DomainTier::Zone => &self.zone,
+            DomainTier::Region => &self.region,
         }
     }
 
     /// Returns the largest tier at which two racks differ; `None` for the same rack.
-    fn divided_from(&self, other: &Rack) -> Option<Tier> {
-        Tier::ALL.into_iter().rev().find(|tier| self.domain(*tier) != other.domain(*tier))
+    fn separating_tier(&self, other: &Rack) -> Option<DomainTier> {
+        DomainTier::ALL.into_iter().rev().find(|tier| self.domain(*tier) != other.domain(*tier))
     }
 }
 
@@ -155,13 +157,13 @@ impl Topology {
 
     /// Returns the name of the rack, zone or region that contains `node`.
     #[must_use]
-    pub fn domain_of(&self, node: &str, tier: Tier) -> Option<&str> {
+    pub fn domain_of(&self, node: &str, tier: DomainTier) -> Option<&str> {
         self.rack_of(node).map(|rack| self.racks[rack].domain(tier))
     }
 
     /// Returns the names of all domains of a tier, in order of first appearance.
     #[must_use]
-    pub fn domains(&self, tier: Tier) -> Vec<&str> {
+    pub fn domains(&self, tier: DomainTier) -> Vec<&str> {
         let mut seen = BTreeSet::new();
         let names = self.racks.iter().map(|rack| rack.domain(tier));
         names.filter(|name| seen.insert(*name)).collect()
@@ -169,23 +171,23 @@ impl Topology {
 
     /// Returns the tier and the nodes of the domain `name`, if it exists.
     #[must_use]
-    pub fn domain(&self, name: &str) -> Option<(Tier, Vec<String>)> {
-        let tier = Tier::ALL.into_iter().find(|tier| self.domains(*tier).contains(&name))?;
+    pub fn domain(&self, name: &str) -> Option<(DomainTier, Vec<String>)> {
+        let tier = DomainTier::ALL.into_iter().find(|tier| self.domains(*tier).contains(&name))?;
         let inside = self.racks.iter().filter(|rack| rack.domain(tier) == name);
         Some((tier, inside.flat_map(|rack| rack.nodes.clone()).collect()))
     }
 
     /// Returns the largest tier with more than one domain; `None` if there is only one rack.
     #[must_use]
-    pub fn outermost(&self) -> Option<Tier> {
-        Tier::ALL.into_iter().rev().find(|tier| self.domains(*tier).len() > 1)
+    pub fn largest_split_tier(&self) -> Option<DomainTier> {
+        DomainTier::ALL.into_iter().rev().find(|tier| self.domains(*tier).len() > 1)
     }
 
     /// Assigns additional nodes to the racks, round-robin.
-    pub fn place_more(&mut self, nodes: &[String]) {
+    pub fn add_nodes(&mut self, nodes: &[String]) {
         let n_racks = self.racks.len().max(1);
-        for (place, node) in nodes.iter().enumerate() {
-            if let Some(rack) = self.racks.get_mut(place % n_racks) {
+        for (index, node) in nodes.iter().enumerate() {
+            if let Some(rack) = self.racks.get_mut(index % n_racks) {
                 rack.nodes.push(node.clone());
             }
         }
@@ -203,7 +205,7 @@ impl fmt::Display for Topology {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let count = |n: usize, noun: &str| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
         write!(formatter, "{}", count(self.racks.len(), "rack"))?;
-        for tier in [Tier::Zone, Tier::Region] {
+        for tier in [DomainTier::Zone, DomainTier::Region] {
             let n = self.domains(tier).len();
             if n > 1 {
                 write!(formatter, " in {}", count(n, tier.name()))?;
@@ -212,3 +214,7 @@ impl fmt::Display for Topology {
         write!(formatter, ", {}", count(self.spines as usize, "spine"))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{DomainLatency as Latency, DomainTier as Tier, TopologyShape as Shape};

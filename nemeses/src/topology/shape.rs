@@ -6,14 +6,14 @@ use std::str::FromStr;
 
 use super::check::{NODES_MAX, RACKS_MAX};
 use super::subnets::Cidr;
-use super::{Latency, Rack, Topology};
+use super::{DomainLatency, Rack, Topology};
 
 /// Default number of spines: the fewest that tolerate the failure of one.
-pub(super) const SPINES: u32 = 2;
+pub(super) const DEFAULT_SPINES: u32 = 2;
 
 /// The dimensions of a regular topology, as written in the `3x2` shorthand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct TopologyShape {
     /// Number of regions.
     pub regions: u32,
     /// Number of zones per region.
@@ -24,11 +24,11 @@ pub struct Shape {
     pub nodes: u32,
 }
 
-impl FromStr for Shape {
+impl FromStr for TopologyShape {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Shape, String> {
-        let form = || {
+    fn from_str(text: &str) -> Result<TopologyShape, String> {
+        let syntax_error = || {
             format!(
                 "`{text}` is not a valid topology; use RACKSxNODES (for example 3x2, three racks \
                  of two nodes each), ZONESxRACKSxNODES or REGIONSxZONESxRACKSxNODES"
@@ -38,15 +38,15 @@ impl FromStr for Shape {
             |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
         let parts: Vec<&str> = text.split('x').collect();
         if !(2..=4).contains(&parts.len()) || !parts.iter().all(|part| digits(part)) {
-            return Err(form());
+            return Err(syntax_error());
         }
         let mut factors = [1; 4];
-        let own = &mut factors[4 - parts.len()..];
-        for (factor, part) in own.iter_mut().zip(&parts) {
+        let given = &mut factors[4 - parts.len()..];
+        for (factor, part) in given.iter_mut().zip(&parts) {
             // A number that overflows `u32` exceeds the limits below anyway.
             *factor = part.parse().unwrap_or(u32::MAX);
         }
-        if own.contains(&0) {
+        if given.contains(&0) {
             return Err(format!(
                 "the topology `{text}` contains a 0; every number must be at least 1"
             ));
@@ -65,13 +65,13 @@ impl FromStr for Shape {
                 "`{text}` has {n_nodes} nodes; a cluster must have 1 to {NODES_MAX}"
             ));
         }
-        Ok(Shape { regions, zones, racks, nodes })
+        Ok(TopologyShape { regions, zones, racks, nodes })
     }
 }
 
-impl fmt::Display for Shape {
+impl fmt::Display for TopologyShape {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Shape { regions, zones, racks, nodes } = self;
+        let TopologyShape { regions, zones, racks, nodes } = self;
         match (regions, zones) {
             (1, 1) => write!(formatter, "{racks}x{nodes}"),
             (1, _) => write!(formatter, "{zones}x{racks}x{nodes}"),
@@ -80,9 +80,9 @@ impl fmt::Display for Shape {
     }
 }
 
-impl From<Shape> for Topology {
+impl From<TopologyShape> for Topology {
     /// Nodes are numbered rack by rack: the first rack of `3x2` has `n1` and `n2`.
-    fn from(shape: Shape) -> Topology {
+    fn from(shape: TopologyShape) -> Topology {
         let n_racks = shape.regions * shape.zones * shape.racks;
         let rack = |place: u32| Rack {
             name: format!("rack{}", place + 1),
@@ -94,8 +94,8 @@ impl From<Shape> for Topology {
         };
         Topology {
             cidr: Cidr::default(),
-            spines: SPINES,
-            latency: Latency::default(),
+            spines: DEFAULT_SPINES,
+            latency: DomainLatency::default(),
             racks: (0..n_racks).map(rack).collect(),
         }
     }

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Topology;
-use crate::link::CLIENTS;
+use crate::link_quality::CLIENTS;
 use crate::ordered::Gather;
 
 /// A network in CIDR notation, such as `10.77.0.0/16`.
@@ -45,7 +45,7 @@ pub struct AddressPlan {
 impl Cidr {
     /// Creates a network from an address and a prefix length, without validation; for constants.
     #[must_use]
-    pub const fn of(network: Ipv4Addr, bits: u8) -> Cidr {
+    pub const fn new(network: Ipv4Addr, bits: u8) -> Cidr {
         Cidr { network, bits }
     }
 
@@ -64,24 +64,24 @@ impl Cidr {
 
     /// Returns the prefix length: 16 for `10.77.0.0/16`.
     #[must_use]
-    pub fn bits(self) -> u8 {
+    pub fn prefix_len(self) -> u8 {
         self.bits
     }
 
     /// Returns the address at `offset` from the network address.
     #[must_use]
-    pub fn at(self, place: u32) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits().wrapping_add(place))
+    pub fn address_at(self, offset: u32) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.network.to_bits().wrapping_add(offset))
     }
 
     /// Returns the address of the subnet's router, which is the first host address.
     #[must_use]
     pub fn gateway(self) -> Ipv4Addr {
-        self.at(1)
+        self.address_at(1)
     }
 
     /// Returns the number of addresses, excluding the network and broadcast addresses.
-    fn room(self) -> u64 {
+    fn n_host_addresses(self) -> u64 {
         (1u64 << (32 - self.bits)).saturating_sub(2)
     }
 }
@@ -96,29 +96,29 @@ impl FromStr for Cidr {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Cidr, String> {
-        let form =
+        let syntax_error =
             || format!("`{text}` is not a valid network; use CIDR notation, such as 10.77.0.0/16");
-        let (network, bits) = text.split_once('/').ok_or_else(form)?;
-        let network: Ipv4Addr = network.parse().map_err(|_| form())?;
+        let (network, bits) = text.split_once('/').ok_or_else(syntax_error)?;
+        let network: Ipv4Addr = network.parse().map_err(|_| syntax_error())?;
         let digits =
             !bits.is_empty() && bits.len() <= 2 && bits.bytes().all(|byte| byte.is_ascii_digit());
-        let bits: u8 = bits.parse().ok().filter(|_| digits).ok_or_else(form)?;
+        let bits: u8 = bits.parse().ok().filter(|_| digits).ok_or_else(syntax_error)?;
         if !(8..=30).contains(&bits) {
             return Err(format!("the prefix length of `{text}` must be between /8 and /30"));
         }
         let mask = u32::MAX << (32 - bits);
-        let inside = Ipv4Addr::from_bits(network.to_bits() & mask);
-        if inside != network {
+        let masked = Ipv4Addr::from_bits(network.to_bits() & mask);
+        if masked != network {
             return Err(format!(
-                "`{text}` has host bits set after the /{bits} prefix; use {inside}/{bits}"
+                "`{text}` has host bits set after the /{bits} prefix; use {masked}/{bits}"
             ));
         }
-        let odd = network.is_loopback()
+        let is_reserved = network.is_loopback()
             || network.is_multicast()
             || network.is_link_local()
             || network.octets()[0] == 0
             || network.octets()[0] >= 240;
-        if odd {
+        if is_reserved {
             return Err(format!(
                 "`{text}` is not a private network; use a subnet of 10.0.0.0/8, 172.16.0.0/12 or \
                  192.168.0.0/16"
@@ -153,7 +153,7 @@ impl AddressPlan {
     ///
     /// # Errors
     /// If the subnets are too small for the hosts that they must hold.
-    pub fn carve(topology: &Topology) -> Result<AddressPlan, String> {
+    pub fn allocate(topology: &Topology) -> Result<AddressPlan, String> {
         let cidr = topology.cidr;
         let n_subnets = topology.racks.len() as u32 + 1;
         // Round the number of subnets up to a power of two.
@@ -170,26 +170,28 @@ impl AddressPlan {
         // A rack holds its nodes and a leaf. The border subnet holds the spines, the border router,
         // the clients and a load balancer.
         let (in_rack, at_border) = (n_nodes + 1, topology.spines as usize + 3);
-        let subnet =
-            |place: u32| Cidr { network: cidr.at(place << (32 - bits).min(31)), bits: bits as u8 };
-        let room = if bits > 30 { 0 } else { subnet(0).room() };
-        if room < in_rack as u64 {
+        let subnet = |offset: u32| Cidr {
+            network: cidr.address_at(offset << (32 - bits).min(31)),
+            bits: bits as u8,
+        };
+        let capacity = if bits > 30 { 0 } else { subnet(0).n_host_addresses() };
+        if capacity < in_rack as u64 {
             let name = fullest.map_or("", |rack| &rack.name);
             return Err(too_small(&format!("rack `{name}`"), in_rack));
         }
-        if room < at_border as u64 {
+        if capacity < at_border as u64 {
             return Err(too_small("the subnet for the border router and the spines", at_border));
         }
         let racks: Vec<Cidr> = (0..n_subnets - 1).map(subnet).collect();
         let border = subnet(n_subnets - 1);
         let in_racks = topology.racks.iter().zip(&racks).flat_map(|(rack, subnet)| {
             let nodes = rack.nodes.iter().zip(2u32..);
-            nodes.map(|(node, place)| (node.clone(), subnet.at(place)))
+            nodes.map(|(node, offset)| (node.clone(), subnet.address_at(offset)))
         });
         Ok(AddressPlan {
-            ends: in_racks.chain([(CLIENTS.to_owned(), border.at(2))]).gather(),
-            spines: (0..topology.spines).map(|spine| border.at(3 + spine)).collect(),
-            balancer: border.at(3 + topology.spines),
+            ends: in_racks.chain([(CLIENTS.to_owned(), border.address_at(2))]).gather(),
+            spines: (0..topology.spines).map(|spine| border.address_at(3 + spine)).collect(),
+            balancer: border.address_at(3 + topology.spines),
             border,
             racks,
         })

@@ -4,45 +4,49 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::subnets::{AddressPlan, Cidr};
 use super::*;
-use crate::link::{CLIENTS, Pair, Quality};
+use crate::link_quality::{CLIENTS, DirectedLink, LinkQuality};
 
-fn of(shape: &str) -> Topology {
-    shape.parse::<Shape>().unwrap().into()
+fn from_shape(shape: &str) -> Topology {
+    shape.parse::<TopologyShape>().unwrap().into()
 }
 
-fn read(json: &str) -> Result<Topology, String> {
+fn from_json(json: &str) -> Result<Topology, String> {
     serde_json::from_str(json).map_err(|error| error.to_string())
 }
 
 #[test]
 fn a_shape_names_its_largest_domains_first_and_numbers_nodes_rack_by_rack() {
-    let two = of("3x2");
+    let two = from_shape("3x2");
     assert_eq!(two.racks[1].nodes, ["n3", "n4"]);
     assert_eq!(
-        (two.domains(Tier::Rack), two.domains(Tier::Zone)),
+        (two.domains(DomainTier::Rack), two.domains(DomainTier::Zone)),
         (vec!["rack1", "rack2", "rack3"], vec!["zone1"])
     );
-    assert_eq!(two.outermost(), Some(Tier::Rack));
-    let four = of("2x2x3x1");
+    assert_eq!(two.largest_split_tier(), Some(DomainTier::Rack));
+    let four = from_shape("2x2x3x1");
     assert_eq!(
-        (four.n_nodes(), four.domains(Tier::Zone).len(), four.domains(Tier::Region).len()),
+        (
+            four.n_nodes(),
+            four.domains(DomainTier::Zone).len(),
+            four.domains(DomainTier::Region).len()
+        ),
         (12, 4, 2)
     );
     assert_eq!(
         four.domain("zone2"),
-        Some((Tier::Zone, ["n4", "n5", "n6"].map(String::from).to_vec()))
+        Some((DomainTier::Zone, ["n4", "n5", "n6"].map(String::from).to_vec()))
     );
-    assert_eq!(four.domain_of("n7", Tier::Region), Some("region2"));
-    assert_eq!((four.domain("rack13"), of("1x3").outermost()), (None, None));
+    assert_eq!(four.domain_of("n7", DomainTier::Region), Some("region2"));
+    assert_eq!((four.domain("rack13"), from_shape("1x3").largest_split_tier()), (None, None));
     for shape in ["3x2", "1x1", "2x3x2", "2x1x3x2"] {
-        assert_eq!(shape.parse::<Shape>().unwrap().to_string(), shape);
+        assert_eq!(shape.parse::<TopologyShape>().unwrap().to_string(), shape);
     }
-    assert_eq!(of("2x2x3x1").to_string(), "12 racks in 4 zones in 2 regions, 2 spines");
+    assert_eq!(from_shape("2x2x3x1").to_string(), "12 racks in 4 zones in 2 regions, 2 spines");
 }
 
 #[test]
-fn what_is_no_shape_is_refused_with_the_form() {
-    for rubbish in [
+fn a_malformed_shape_is_rejected_with_the_expected_syntax() {
+    for malformed in [
         "",
         "3",
         "3x",
@@ -58,9 +62,9 @@ fn what_is_no_shape_is_refused_with_the_form() {
         "+3x2",
         "３x2",
     ] {
-        let error = rubbish.parse::<Shape>().unwrap_err();
+        let error = malformed.parse::<TopologyShape>().unwrap_err();
         assert!(
-            error.starts_with(&format!("`{rubbish}` is not a valid topology; use RACKSxNODES")),
+            error.starts_with(&format!("`{malformed}` is not a valid topology; use RACKSxNODES")),
             "{error}"
         );
     }
@@ -74,36 +78,39 @@ fn what_is_no_shape_is_refused_with_the_form() {
             "`99999999999999999999x2` has too many racks; a topology can have at most 32",
         ),
     ] {
-        assert_eq!(shape.parse::<Shape>().unwrap_err(), expected);
+        assert_eq!(shape.parse::<TopologyShape>().unwrap_err(), expected);
     }
 }
 
 #[test]
-fn a_table_is_read_as_it_is_written_and_a_word_stands_for_one() {
-    let word = read(r#""3x2""#).unwrap();
-    assert_eq!(word, of("3x2"));
-    let text = serde_json::to_string(&word).unwrap();
+fn a_table_round_trips_and_a_shape_is_shorthand_for_one() {
+    let shorthand = from_json(r#""3x2""#).unwrap();
+    assert_eq!(shorthand, from_shape("3x2"));
+    let text = serde_json::to_string(&shorthand).unwrap();
     assert!(
         text.starts_with(r#"{"cidr":"10.77.0.0/16","spines":2,"racks":[{"name":"rack1""#),
         "{text}"
     );
-    assert_eq!(read(&text).unwrap(), word);
-    let far = read(r#"{"shape":"2x1x2","latency_us":{"zones":500},"spines":3}"#).unwrap();
-    assert_eq!((far.spines, far.latency.zones, far.racks.clone()), (3, 500, of("2x1x2").racks));
-    assert_eq!(read(&serde_json::to_string(&far).unwrap()).unwrap(), far);
-    let short =
-        read(r#"{"racks":[{"name":"a","nodes":["n1"]},{"name":"b","nodes":["n2"]}]}"#).unwrap();
+    assert_eq!(from_json(&text).unwrap(), shorthand);
+    let far = from_json(r#"{"shape":"2x1x2","latency_us":{"zones":500},"spines":3}"#).unwrap();
     assert_eq!(
-        (short.domains(Tier::Zone), short.domains(Tier::Region)),
+        (far.spines, far.latency.zones, far.racks.clone()),
+        (3, 500, from_shape("2x1x2").racks)
+    );
+    assert_eq!(from_json(&serde_json::to_string(&far).unwrap()).unwrap(), far);
+    let short = from_json(r#"{"racks":[{"name":"a","nodes":["n1"]},{"name":"b","nodes":["n2"]}]}"#)
+        .unwrap();
+    assert_eq!(
+        (short.domains(DomainTier::Zone), short.domains(DomainTier::Region)),
         (vec!["zone1"], vec!["region1"])
     );
 }
 
 #[test]
-fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
+fn an_invalid_table_is_rejected_with_the_offending_field() {
     let racks = |racks: &str| format!(r#"{{"racks":[{racks}]}}"#);
     let check = |json: &str, expected: &str| {
-        let error = read(json).unwrap_err();
+        let error = from_json(json).unwrap_err();
         assert!(error.contains(expected), "{json}: {error}");
     };
     check("{}", "a topology needs `racks`");
@@ -131,7 +138,7 @@ fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
         [("3x2", "racks"), ("2x1x2", "zones"), ("2x1x1x2", "regions"), ("2x2x2x2", "racks")]
     {
         let table = format!(r#"{{"shape":"{shape}","latency_us":{{"{tier}":5000}}}}"#);
-        assert!(read(&table).is_ok(), "{table}");
+        assert!(from_json(&table).is_ok(), "{table}");
     }
     check(&racks(r#"{"name":"a","nodes":[]}"#), "rack `a` has no `nodes`");
     check(&racks(r#"{"name":"a","nodes":["n1","n1"]}"#), "node `n1` is listed twice");
@@ -154,11 +161,11 @@ fn a_table_that_makes_no_sense_is_refused_by_the_word_at_fault() {
 }
 
 #[test]
-fn times_for_domains_that_are_missing_may_stand_beside_one_that_delays_something() {
+fn latencies_of_absent_tiers_are_allowed_if_another_one_takes_effect() {
     let read = |shape: &str, latency: &str| {
-        read(&format!(r#"{{"shape":"{shape}","latency_us":{latency}}}"#))
+        from_json(&format!(r#"{{"shape":"{shape}","latency_us":{latency}}}"#))
     };
-    let idle = |shape: &str, latency: &str| read(shape, latency).unwrap().idle_latencies();
+    let idle = |shape: &str, latency: &str| read(shape, latency).unwrap().unused_latency_warnings();
     let all = r#"{"racks":500,"zones":2000,"regions":40000}"#;
     assert_eq!(
         idle("2x1x2", all),
@@ -180,28 +187,28 @@ fn nodes(n: usize) -> Vec<String> {
 
 #[test]
 fn a_topology_has_exactly_the_nodes_of_its_cluster() {
-    assert_eq!(of("3x2").check_cluster(&nodes(6)), Ok(()));
+    assert_eq!(from_shape("3x2").check_cluster(&nodes(6)), Ok(()));
     assert_eq!(
-        of("3x2").check_cluster(&nodes(7)).unwrap_err(),
+        from_shape("3x2").check_cluster(&nodes(7)).unwrap_err(),
         "node `n7` is missing from the topology"
     );
     assert_eq!(
-        of("3x2").check_cluster(&nodes(5)).unwrap_err(),
+        from_shape("3x2").check_cluster(&nodes(5)).unwrap_err(),
         "the topology lists the node `n6`, but the cluster has only 5 nodes: n1 to n5"
     );
 }
 
 #[test]
-fn more_nodes_go_into_the_racks_by_turns() {
-    let mut topology = of("2x2");
-    topology.place_more(&nodes(7)[4..]);
+fn extra_nodes_are_assigned_to_racks_round_robin() {
+    let mut topology = from_shape("2x2");
+    topology.add_nodes(&nodes(7)[4..]);
     assert_eq!(topology.check_cluster(&nodes(7)), Ok(()));
     assert_eq!(topology.racks[0].nodes, ["n1", "n2", "n5", "n7"]);
     assert_eq!(topology.racks[1].nodes, ["n3", "n4", "n6"]);
 }
 
 #[test]
-fn networks_are_read_and_rubbish_is_refused() {
+fn valid_cidrs_are_parsed_and_invalid_ones_rejected() {
     assert_eq!("10.77.0.0/16".parse(), Ok(Cidr::default()));
     for (text, expected) in [
         ("", "is not a valid network"),
@@ -224,12 +231,12 @@ fn networks_are_read_and_rubbish_is_refused() {
 }
 
 #[test]
-fn subnets_are_equal_do_not_overlap_and_hold_everybody_once() {
+fn subnets_are_equal_in_size_and_disjoint_and_addresses_are_unique() {
     for shape in ["1x1", "3x2", "7x3", "2x2x3x2", "8x12", "32x3"] {
-        let topology = of(shape);
-        let plan = AddressPlan::carve(&topology).unwrap();
+        let topology = from_shape(shape);
+        let plan = AddressPlan::allocate(&topology).unwrap();
         let subnets: Vec<Cidr> = plan.racks.iter().chain([&plan.border]).copied().collect();
-        let size = 1u32 << (32 - plan.border.bits());
+        let size = 1u32 << (32 - plan.border.prefix_len());
         let firsts: BTreeSet<u32> =
             subnets.iter().map(|subnet| subnet.network().to_bits()).collect();
         assert_eq!(firsts.len(), subnets.len());
@@ -240,8 +247,8 @@ fn subnets_are_equal_do_not_overlap_and_hold_everybody_once() {
             "{shape}"
         );
         let is_in = |subnet: Cidr, address: std::net::Ipv4Addr| {
-            let place = address.to_bits() - subnet.network().to_bits();
-            (1..size - 1).contains(&place)
+            let offset = address.to_bits() - subnet.network().to_bits();
+            (1..size - 1).contains(&offset)
         };
         for (rack, subnet) in topology.racks.iter().zip(&plan.racks) {
             assert!(rack.nodes.iter().all(|node| is_in(*subnet, plan.ends[node])), "{shape}");
@@ -269,9 +276,9 @@ fn subnets_are_equal_do_not_overlap_and_hold_everybody_once() {
 }
 
 #[test]
-fn a_network_that_is_too_small_is_refused_by_who_finds_no_room() {
+fn a_too_small_network_is_rejected_naming_the_subnet_that_overflows() {
     let carve = |shape: &str, cidr: &str| {
-        let topology = Topology { cidr: cidr.parse().unwrap(), ..of(shape) };
+        let topology = Topology { cidr: cidr.parse().unwrap(), ..from_shape(shape) };
         topology.check()
     };
     // Each of the four /29 subnets has six host addresses: one leaf router and five nodes.
@@ -292,19 +299,19 @@ fn a_network_that_is_too_small_is_refused_by_who_finds_no_room() {
 }
 
 /// Enumerates every directed link between the nodes and the clients of `topology`.
-fn every_link(topology: &Topology) -> Vec<Pair> {
+fn all_links(topology: &Topology) -> Vec<DirectedLink> {
     let ends: Vec<String> =
         (1..=topology.n_nodes()).map(|n| format!("n{n}")).chain([CLIENTS.into()]).collect();
     let pairs = ends.iter().flat_map(|from| ends.iter().map(move |to| (from, to)));
-    pairs.filter(|(from, to)| from != to).map(|(from, to)| Pair::new(from, to)).collect()
+    pairs.filter(|(from, to)| from != to).map(|(from, to)| DirectedLink::new(from, to)).collect()
 }
 
 #[test]
 fn every_link_between_racks_goes_by_one_spine_and_every_spine_carries_some() {
     for shape in ["2x1", "3x2", "5x1", "2x2x3x2"] {
-        let topology = of(shape);
+        let topology = from_shape(shape);
         let mut by_spine: BTreeMap<Option<u32>, usize> = BTreeMap::new();
-        for pair in every_link(&topology) {
+        for pair in all_links(&topology) {
             *by_spine.entry(topology.spine_of(&pair)).or_default() += 1;
             let same_leaf = topology.rack_of(&pair.from) == topology.rack_of(&pair.to);
             assert_eq!(topology.spine_of(&pair).is_none(), same_leaf, "{pair}");
@@ -314,27 +321,28 @@ fn every_link_between_racks_goes_by_one_spine_and_every_spine_carries_some() {
             assert!(!topology.links_by_spine(spine).is_empty(), "{shape}: spine {spine} is idle");
         }
     }
-    assert_eq!(of("3x2").spine_of(&Pair::new("n9", "n1")), None);
+    assert_eq!(from_shape("3x2").spine_of(&DirectedLink::new("n9", "n1")), None);
 }
 
 #[test]
-fn a_lost_rack_takes_every_link_of_its_nodes_and_no_other() {
-    let topology = of("2x2x2");
+fn a_lost_rack_cuts_every_link_of_its_nodes_and_no_other() {
+    let topology = from_shape("2x2x2");
     let check = |domain: &str, inside: &[&str]| {
-        let touches = |pair: &&Pair| {
+        let touches = |pair: &&DirectedLink| {
             inside.contains(&pair.from.as_str()) || inside.contains(&pair.to.as_str())
         };
-        let expected: Vec<Pair> = every_link(&topology).iter().filter(touches).cloned().collect();
+        let expected: Vec<DirectedLink> =
+            all_links(&topology).iter().filter(touches).cloned().collect();
         assert_eq!(topology.links_of_domain(domain), expected, "{domain}");
         let across = topology.links_across(domain);
-        let crosses = |pair: &&Pair| {
+        let crosses = |pair: &&DirectedLink| {
             let (from, to) =
                 (inside.contains(&pair.from.as_str()), inside.contains(&pair.to.as_str()));
             from != to && pair.from != CLIENTS && pair.to != CLIENTS
         };
         assert_eq!(
             across,
-            every_link(&topology).iter().filter(crosses).cloned().collect::<Vec<_>>()
+            all_links(&topology).iter().filter(crosses).cloned().collect::<Vec<_>>()
         );
     };
     check("rack2", &["n3", "n4"]);
@@ -343,19 +351,21 @@ fn a_lost_rack_takes_every_link_of_its_nodes_and_no_other() {
 }
 
 #[test]
-fn the_largest_tier_that_divides_two_nodes_says_how_far_apart_they_are() {
-    let topology =
-        Topology { latency: Latency { racks: 1, zones: 20, regions: 300 }, ..of("2x2x2x2") };
-    let base = topology.base();
+fn the_largest_tier_that_separates_two_nodes_sets_their_latency() {
+    let topology = Topology {
+        latency: DomainLatency { racks: 1, zones: 20, regions: 300 },
+        ..from_shape("2x2x2x2")
+    };
+    let base = topology.baseline_link_qualities();
     let delay = |from: &str, to: &str| {
-        base.get(&Pair::new(from, to)).map_or(0, |quality: &Quality| quality.delay_us)
+        base.get(&DirectedLink::new(from, to)).map_or(0, |quality: &LinkQuality| quality.delay_us)
     };
     assert_eq!(
         [delay("n1", "n2"), delay("n1", "n3"), delay("n1", "n5"), delay("n9", "n1")],
         [0, 1, 20, 300]
     );
     assert_eq!((delay(CLIENTS, "n1"), delay("n16", CLIENTS)), (0, 0));
-    assert!(base.keys().all(|pair| base[pair] == base[&pair.back()]));
-    assert!(of("2x2x2x2").base().is_empty());
-    assert_eq!((topology.farthest_us(), of("2x2x2x2").farthest_us()), (300, 0));
+    assert!(base.keys().all(|pair| base[pair] == base[&pair.reversed()]));
+    assert!(from_shape("2x2x2x2").baseline_link_qualities().is_empty());
+    assert_eq!((topology.max_latency_us(), from_shape("2x2x2x2").max_latency_us()), (300, 0));
 }

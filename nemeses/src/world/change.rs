@@ -2,44 +2,44 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::State;
-use crate::balancer::BalancerTrouble;
-use crate::clock::Skew;
-use crate::disk::{Cut, Trouble};
-use crate::effect::Turn;
-use crate::limits::{Limits, Relimited};
-use crate::link::{Pair, Quality};
+use super::DesiredState;
+use crate::balancer::BalancerFaultState;
+use crate::clock::ClockSkew;
+use crate::disk::{DiskFaultState, PowerCut};
+use crate::effect::QualityChange;
+use crate::limits::{LimitsChange, ResourceLimits};
+use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::ordered::Gather;
-use crate::partition::Cuts;
+use crate::partition::NodeCuts;
 
 /// Returns the entries whose value differs between `before` and `now`, with the new value. A
 /// missing entry counts as the default (healthy) value.
-pub fn differing<K: Ord + Clone, V: Clone + Default + PartialEq>(
+pub fn changed_entries<K: Ord + Clone, V: Clone + Default + PartialEq>(
     now: &BTreeMap<K, V>,
     before: &BTreeMap<K, V>,
 ) -> BTreeMap<K, V> {
     let healthy = V::default();
     let names: BTreeSet<&K> = now.keys().chain(before.keys()).gather();
-    let of = |state: &BTreeMap<K, V>, name: &K| state.get(name).unwrap_or(&healthy).clone();
+    let value_in = |state: &BTreeMap<K, V>, name: &K| state.get(name).unwrap_or(&healthy).clone();
     names
         .into_iter()
-        .filter(|name| of(now, name) != of(before, name))
-        .map(|name| (name.clone(), of(now, name)))
+        .filter(|name| value_in(now, name) != value_in(before, name))
+        .map(|name| (name.clone(), value_in(now, name)))
         .gather()
 }
 
 /// The actions that take the cluster from one desired state to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Change {
+pub struct StateTransition {
     /// The complete new set of partition cuts, if it changed.
-    pub cuts: Option<Cuts>,
+    pub cuts: Option<NodeCuts>,
     /// The new quality of every unhealthy link, including cuts, if any link changed.
-    pub network: Option<BTreeMap<Pair, Quality>>,
+    pub network: Option<BTreeMap<DirectedLink, LinkQuality>>,
     /// Links whose quality changes other than by a partition cut, with the old and new quality.
-    pub turned: BTreeMap<Pair, Turn>,
+    pub turned: BTreeMap<DirectedLink, QualityChange>,
     /// New wall-clock skews, for running and stopped nodes alike. Applied first, so that a
     /// restarted node starts with its new clock.
-    pub clocks: BTreeMap<String, Skew>,
+    pub clocks: BTreeMap<String, ClockSkew>,
     /// Nodes whose certificate is replaced (`true`: by an expired one). Applied before kills and
     /// restarts.
     pub certificates: BTreeMap<String, bool>,
@@ -53,14 +53,14 @@ pub struct Change {
     pub resume: BTreeSet<String>,
     /// Old and new resource limits of the nodes whose limits change. Applied before kills and
     /// restarts.
-    pub limits: BTreeMap<String, Relimited>,
+    pub limits: BTreeMap<String, LimitsChange>,
     /// Nodes that lose power, with the kind of power cut. Applied after they are killed.
-    pub cuts_of_power: BTreeMap<String, Cut>,
+    pub cuts_of_power: BTreeMap<String, PowerCut>,
     /// The new disk fault state, excluding power cuts, of each node where it changes. Applied
     /// before kills and restarts.
-    pub disks: BTreeMap<String, Trouble>,
+    pub disks: BTreeMap<String, DiskFaultState>,
     /// The old and new fault state of the load balancer, if it changed.
-    pub balancer: Option<(BalancerTrouble, BalancerTrouble)>,
+    pub balancer: Option<(BalancerFaultState, BalancerFaultState)>,
     /// User-defined fault commands to start, in the format of [`DesiredState::commands`].
     pub begin: BTreeSet<(String, String)>,
     /// User-defined fault commands to end.
@@ -77,12 +77,12 @@ pub struct Change {
     pub transfer: Option<String>,
 }
 
-impl State {
+impl DesiredState {
     /// Returns the transition from `before` to `self`. A node that should be down is never paused.
     /// A node that stops being both down and paused is restarted, not resumed.
     #[must_use]
-    pub fn change_from(&self, before: &State) -> Change {
-        let paused = |state: &State| -> BTreeSet<String> {
+    pub fn change_from(&self, before: &DesiredState) -> StateTransition {
+        let paused = |state: &DesiredState| -> BTreeSet<String> {
             state.paused.difference(&state.down).cloned().gather()
         };
         let (paused_before, paused_now) = (paused(before), paused(self));
@@ -94,27 +94,30 @@ impl State {
         // Programs read their certificates only at startup, so running nodes must restart.
         let again = |node: &&String| !self.down.contains(*node) && !before.down.contains(*node);
         let again: BTreeSet<String> = certificates.keys().filter(again).cloned().gather();
-        let and_again =
+        let with_restarted =
             |nodes: BTreeSet<String>| -> BTreeSet<String> { nodes.union(&again).cloned().gather() };
         let stay_paused = paused_now.intersection(&again).cloned();
-        Change {
+        StateTransition {
             certificates,
             cuts: (self.cuts != before.cuts).then(|| self.cuts.clone()),
             network: (self.cuts != before.cuts || self.links != before.links)
-                .then(|| self.network()),
-            turned: self.turned_from(before),
-            clocks: differing(&self.clocks, &before.clocks),
-            kill: and_again(self.down.difference(&before.down).cloned().gather()),
-            restart: and_again(before.down.difference(&self.down).cloned().gather()),
+                .then(|| self.link_qualities()),
+            turned: self.link_changes_from(before),
+            clocks: changed_entries(&self.clocks, &before.clocks),
+            kill: with_restarted(self.down.difference(&before.down).cloned().gather()),
+            restart: with_restarted(before.down.difference(&self.down).cloned().gather()),
             pause: paused_now.difference(&paused_before).cloned().chain(stay_paused).gather(),
             resume: paused_before
                 .difference(&paused_now)
                 .filter(|node| !self.down.contains(*node) && !again.contains(*node))
                 .cloned()
                 .gather(),
-            limits: self.limits_from(before),
-            cuts_of_power: self.cuts_of_power_from(before),
-            disks: differing(&with_power(&self.disks), &with_power(&before.disks)),
+            limits: self.limit_changes_from(before),
+            cuts_of_power: self.new_power_cuts(before),
+            disks: changed_entries(
+                &without_power_cuts(&self.disks),
+                &without_power_cuts(&before.disks),
+            ),
             balancer: (self.balancer != before.balancer)
                 .then_some((before.balancer, self.balancer)),
             begin: self.commands.difference(&before.commands).cloned().gather(),
@@ -129,37 +132,41 @@ impl State {
 }
 
 /// Returns the disk fault states with power cuts removed.
-fn with_power(disks: &BTreeMap<String, Trouble>) -> BTreeMap<String, Trouble> {
-    disks.iter().map(|(node, trouble)| (node.clone(), trouble.with_power())).gather()
+fn without_power_cuts(
+    disks: &BTreeMap<String, DiskFaultState>,
+) -> BTreeMap<String, DiskFaultState> {
+    disks.iter().map(|(node, disk_state)| (node.clone(), disk_state.without_power_cut())).gather()
 }
 
-impl State {
-    fn cuts_of_power_from(&self, before: &State) -> BTreeMap<String, Cut> {
+impl DesiredState {
+    fn new_power_cuts(&self, before: &DesiredState) -> BTreeMap<String, PowerCut> {
         let had_power =
-            |node: &str| before.disks.get(node).is_none_or(|trouble| trouble.power.is_none());
-        let cut =
-            self.disks.iter().filter_map(|(node, trouble)| Some((node.clone(), trouble.power?)));
+            |node: &str| before.disks.get(node).is_none_or(|disk_state| disk_state.power.is_none());
+        let cut = self
+            .disks
+            .iter()
+            .filter_map(|(node, disk_state)| Some((node.clone(), disk_state.power?)));
         cut.filter(|(node, _)| had_power(node)).gather()
     }
 
-    fn turned_from(&self, before: &State) -> BTreeMap<Pair, Turn> {
+    fn link_changes_from(&self, before: &DesiredState) -> BTreeMap<DirectedLink, QualityChange> {
         // A cut makes a quality change unobservable, so mark both the old and new quality as cut.
-        let cut = |pair: &Pair| self.cuts.contains(&(pair.from.clone(), pair.to.clone()));
-        let turn = |(pair, mut now): (Pair, Quality)| {
+        let cut = |pair: &DirectedLink| self.cuts.contains(&(pair.from.clone(), pair.to.clone()));
+        let link_change = |(pair, mut now): (DirectedLink, LinkQuality)| {
             let mut was = before.links.get(&pair).cloned().unwrap_or_default();
             if cut(&pair) {
                 (was.cut, now.cut) = (true, true);
             }
-            (pair, Turn { before: was, now })
+            (pair, QualityChange { before: was, now })
         };
-        differing(&self.links, &before.links).into_iter().map(turn).gather()
+        changed_entries(&self.links, &before.links).into_iter().map(link_change).gather()
     }
 
-    fn limits_from(&self, before: &State) -> BTreeMap<String, Relimited> {
-        let of = |(node, now): (String, Limits)| {
+    fn limit_changes_from(&self, before: &DesiredState) -> BTreeMap<String, LimitsChange> {
+        let limit_change = |(node, now): (String, ResourceLimits)| {
             let before = before.limits.get(&node).cloned().unwrap_or_default();
-            (node, Relimited { before, now })
+            (node, LimitsChange { before, now })
         };
-        differing(&self.limits, &before.limits).into_iter().map(of).gather()
+        changed_entries(&self.limits, &before.limits).into_iter().map(limit_change).gather()
     }
 }

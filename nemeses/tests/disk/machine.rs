@@ -6,36 +6,38 @@ use std::time::Duration;
 
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
-use squall_nemeses::disk::{self, Caching, Cut, Disk, Lost, Rules, Served};
+use squall_nemeses::disk::{
+    self, DurabilityRules, PowerCut, PowerCutLoss, ServedMount, SimulatedDisk, WriteCaching,
+};
 
 use crate::requirements::skip;
 
 /// Timeout that is generous enough for a loaded host. No measurement depends on it.
-pub(crate) const BOUND: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A simulated machine with one mounted FUSE disk.
-pub(crate) struct Machine {
-    pub(crate) disk: Disk,
+pub(crate) struct DiskFixture {
+    pub(crate) disk: SimulatedDisk,
     pub(crate) mount: PathBuf,
     pub(crate) mirror: PathBuf,
-    served: Option<Served>,
-    caching: Caching,
-    _folder: tempfile::TempDir,
+    server: Option<ServedMount>,
+    caching: WriteCaching,
+    _dir: tempfile::TempDir,
 }
 
 /// Runs `test` with a mounted disk, on a thread with its own mount namespace.
 /// Skips the test if FUSE or the namespace is unavailable.
-pub(crate) fn with_machine(
-    rules: Rules,
-    caching: Caching,
-    test: impl FnOnce(&mut Machine) + Send + 'static,
+pub(crate) fn with_disk(
+    rules: DurabilityRules,
+    caching: WriteCaching,
+    test: impl FnOnce(&mut DiskFixture) + Send + 'static,
 ) {
     let name = std::thread::current().name().unwrap_or("a test").to_owned();
     let done = std::thread::spawn(move || {
-        if let Err(why) = own_mounts() {
+        if let Err(why) = unshare_mounts() {
             return skip(&name, &format!("no disk can be mounted: {why}"));
         }
-        let mut machine = Machine::new(rules, caching);
+        let mut machine = DiskFixture::new(rules, caching);
         test(&mut machine);
         machine.detach();
     });
@@ -45,7 +47,7 @@ pub(crate) fn with_machine(
 }
 
 #[allow(unsafe_code, reason = "rustix marks every unshare(2) unsafe, for the sake of CLONE_FILES")]
-fn own_mounts() -> Result<(), String> {
+fn unshare_mounts() -> Result<(), String> {
     disk::open_device().map_err(|error| error.to_string())?;
     // SAFETY: `NEWNS` does not unshare the descriptor table, so no thread loses a descriptor.
     unsafe { unshare_unsafe(UnshareFlags::NEWNS) }.map_err(|error| format!("unshare: {error}"))?;
@@ -53,13 +55,13 @@ fn own_mounts() -> Result<(), String> {
         .map_err(|error| format!("make mounts private: {error}"))
 }
 
-impl Machine {
-    fn new(rules: Rules, caching: Caching) -> Machine {
-        let folder = tempfile::tempdir().unwrap();
-        let (mount, mirror) = (folder.path().join("mount"), folder.path().join("mirror"));
+impl DiskFixture {
+    fn new(rules: DurabilityRules, caching: WriteCaching) -> DiskFixture {
+        let dir = tempfile::tempdir().unwrap();
+        let (mount, mirror) = (dir.path().join("mount"), dir.path().join("mirror"));
         std::fs::create_dir(&mount).unwrap();
-        let disk = Disk::open(&folder.path().join("objects"), &mirror, rules).unwrap();
-        let mut machine = Machine { disk, mount, mirror, served: None, caching, _folder: folder };
+        let disk = SimulatedDisk::open(&dir.path().join("objects"), &mirror, rules).unwrap();
+        let mut machine = DiskFixture { disk, mount, mirror, server: None, caching, _dir: dir };
         machine.attach();
         machine
     }
@@ -67,16 +69,16 @@ impl Machine {
     fn attach(&mut self) {
         let device = disk::open_device().unwrap();
         disk::mount(&device, &self.mount).unwrap();
-        self.served = Some(self.disk.serve(device, self.caching).unwrap());
+        self.server = Some(self.disk.serve(device, self.caching).unwrap());
     }
 
     fn detach(&mut self) {
         disk::unmount(&self.mount).unwrap();
-        self.served.take().unwrap().join().unwrap();
+        self.server.take().unwrap().join().unwrap();
     }
 
     /// Cuts the power and remounts the disk. Every process that used the disk must have exited.
-    pub(crate) fn cut_power(&mut self, cut: Cut) -> Lost {
+    pub(crate) fn cut_power(&mut self, cut: PowerCut) -> PowerCutLoss {
         let lost = self.disk.cut_power(cut).unwrap();
         self.detach();
         self.attach();
@@ -88,7 +90,7 @@ impl Machine {
     }
 
     /// Starts the Python source `program` with the mount point as its working directory.
-    pub(crate) fn python(&self, program: &str) -> Child {
+    pub(crate) fn spawn_python(&self, program: &str) -> Child {
         let mut command = Command::new("python3");
         command
             .arg("-c")

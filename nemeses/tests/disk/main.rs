@@ -7,6 +7,7 @@
 )]
 
 mod append_only;
+mod fault_state;
 mod machine;
 mod operations;
 mod probes;
@@ -18,4 +19,3 @@ mod redis;
 #[path = "../support/requirements.rs"]
 mod requirements;
 mod sqlite;
-mod trouble;

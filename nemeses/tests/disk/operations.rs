@@ -7,13 +7,13 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 
 use rustix::fs::{FallocateFlags, FlockOperation, RenameFlags, fallocate, flock, renameat_with};
-use squall_nemeses::disk::{Caching, Cut, Rules};
+use squall_nemeses::disk::{DurabilityRules, PowerCut, WriteCaching};
 
-use crate::machine::{read, with_machine};
+use crate::machine::{read, with_disk};
 
 #[test]
-fn does_what_a_file_system_does() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+fn supports_the_basic_file_system_operations() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let path = |name: &str| machine.path(name);
         fs::create_dir(path("d")).unwrap();
         fs::write(path("d/a"), b"hello").unwrap();
@@ -48,15 +48,15 @@ fn does_what_a_file_system_does() {
         assert_eq!(refused, Err(rustix::io::Errno::EXIST));
         File::create(path("x")).unwrap();
         assert_eq!(read(&path("d/c")), b"", "truncated through its other name");
-        let room = rustix::fs::statvfs(path("")).unwrap();
-        assert!(room.f_bavail > 0 && room.f_namemax == 255);
+        let space = rustix::fs::statvfs(path("")).unwrap();
+        assert!(space.f_bavail > 0 && space.f_namemax == 255);
         assert_eq!(read(&machine.mirror.join("b")), b"x", "the mirror shows it outside");
     });
 }
 
 #[test]
-fn room_holes_and_lengths() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+fn supports_fallocate_hole_punching_and_truncation() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -80,7 +80,7 @@ fn room_holes_and_lengths() {
 
 #[test]
 fn lists_a_thousand_names_and_removes_them_while_it_lists() {
-    with_machine(Rules::Ext4Ordered, Caching::Through, |machine| {
+    with_disk(DurabilityRules::Ext4Ordered, WriteCaching::Through, |machine| {
         for number in 0..1_000 {
             File::create(machine.path(&format!("f{number}"))).unwrap();
         }
@@ -96,7 +96,7 @@ fn lists_a_thousand_names_and_removes_them_while_it_lists() {
 
 #[test]
 fn locks_keep_others_out() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let open = || {
             OpenOptions::new()
                 .read(true)
@@ -117,8 +117,8 @@ fn locks_keep_others_out() {
 }
 
 #[test]
-fn a_deleted_file_that_is_open_goes_on() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+fn an_unlinked_open_file_stays_readable() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -134,8 +134,8 @@ fn a_deleted_file_that_is_open_goes_on() {
 }
 
 /// Checks that a write through a shared mapping survives a power cut only if `with_sync` (msync).
-fn write_through_a_map(with_sync: bool, caching: Caching) {
-    with_machine(Rules::PosixStrict, caching, move |machine| {
+fn check_mmap_durability(with_sync: bool, caching: WriteCaching) {
+    with_disk(DurabilityRules::PosixStrict, caching, move |machine| {
         fs::write(machine.path("m"), [1; 8_192]).unwrap();
         File::open(machine.path("m")).unwrap().sync_all().unwrap();
         File::open(&machine.mount).unwrap().sync_all().unwrap();
@@ -143,37 +143,37 @@ fn write_through_a_map(with_sync: bool, caching: Caching) {
         let program = format!(
             "import mmap\nf=open('m','r+b')\nm=mmap.mmap(f.fileno(),0)\nm[5000:5004]=b'\\2\\2\\2\\2'\n{sync}\nprint('done',flush=True)\ninput()"
         );
-        let mut child = machine.python(&program);
-        let mut said = [0; 4];
-        child.stdout.as_mut().unwrap().read_exact(&mut said).unwrap();
+        let mut child = machine.spawn_python(&program);
+        let mut output = [0; 4];
+        child.stdout.as_mut().unwrap().read_exact(&mut output).unwrap();
         assert_eq!(read(&machine.path("m"))[5_000], 2, "a reader sees what the map wrote");
         child.kill().unwrap();
         child.wait().unwrap();
-        machine.cut_power(Cut::Clean);
+        machine.cut_power(PowerCut::Clean);
         assert_eq!(read(&machine.path("m"))[5_000], if with_sync { 2 } else { 1 });
     });
 }
 
 #[test]
 fn a_shared_map_is_durable_after_msync_and_only_then() {
-    for caching in [Caching::Through, Caching::Back] {
-        write_through_a_map(true, caching);
-        write_through_a_map(false, caching);
+    for caching in [WriteCaching::Through, WriteCaching::Back] {
+        check_mmap_durability(true, caching);
+        check_mmap_durability(false, caching);
     }
 }
 
 #[test]
 fn a_process_that_is_killed_loses_nothing_while_the_power_stays() {
-    with_machine(Rules::PosixStrict, Caching::Back, |machine| {
-        let mut child = machine.python(
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Back, |machine| {
+        let mut child = machine.spawn_python(
             "f=open('a','wb',buffering=0)\nf.write(b'x'*9000)\nprint('done',flush=True)\ninput()",
         );
-        let mut said = [0; 4];
-        child.stdout.as_mut().unwrap().read_exact(&mut said).unwrap();
+        let mut output = [0; 4];
+        child.stdout.as_mut().unwrap().read_exact(&mut output).unwrap();
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(read(&machine.path("a")).len(), 9_000);
-        machine.cut_power(Cut::Clean);
+        machine.cut_power(PowerCut::Clean);
         assert!(!machine.path("a").exists(), "the power takes it");
     });
 }

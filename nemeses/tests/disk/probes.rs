@@ -5,130 +5,140 @@ use std::io::Write;
 
 use std::num::{NonZeroU32, NonZeroU64};
 
-use squall_nemeses::disk::probe::Probe;
-use squall_nemeses::disk::{Caching, Cut, Misdirects, Operation, Rot, Rules, SyncTrouble, Trouble};
+use squall_nemeses::disk::probe::DiskProbe;
+use squall_nemeses::disk::{
+    BitRot, DiskFaultState, DiskOperation, DurabilityRules, PowerCut, SyncFault, WriteCaching,
+    WriteMisdirection,
+};
 
-use crate::machine::{Machine, with_machine};
+use crate::machine::{DiskFixture, with_disk};
 
-fn troubles() -> Vec<Trouble> {
-    let broken = |operations: &[Operation]| Trouble {
+fn fault_states() -> Vec<DiskFaultState> {
+    let broken = |operations: &[DiskOperation]| DiskFaultState {
         broken: operations.iter().copied().collect(),
-        ..Trouble::default()
+        ..DiskFaultState::default()
     };
-    let sync = |sync| Trouble { sync: Some(sync), ..Trouble::default() };
+    let sync = |sync| DiskFaultState { sync: Some(sync), ..DiskFaultState::default() };
     vec![
-        broken(&[Operation::Read]),
-        broken(&[Operation::Write]),
-        broken(&[Operation::Sync]),
-        broken(&[Operation::Names]),
-        broken(&[Operation::Read, Operation::Write, Operation::Sync, Operation::Names]),
-        sync(SyncTrouble::Lies),
-        sync(SyncTrouble::Fails),
-        Trouble { full: true, ..Trouble::default() },
-        Trouble { delay_us: 20_000, ..Trouble::default() },
-        Trouble {
+        broken(&[DiskOperation::Read]),
+        broken(&[DiskOperation::Write]),
+        broken(&[DiskOperation::Sync]),
+        broken(&[DiskOperation::Names]),
+        broken(&[
+            DiskOperation::Read,
+            DiskOperation::Write,
+            DiskOperation::Sync,
+            DiskOperation::Names,
+        ]),
+        sync(SyncFault::Lies),
+        sync(SyncFault::Fails),
+        DiskFaultState { full: true, ..DiskFaultState::default() },
+        DiskFaultState { delay_us: 20_000, ..DiskFaultState::default() },
+        DiskFaultState {
             full: true,
-            sync: Some(SyncTrouble::Lies),
+            sync: Some(SyncFault::Lies),
             delay_us: 5_000,
-            broken: BTreeSet::from([Operation::Read]),
-            ..Trouble::default()
+            broken: BTreeSet::from([DiskOperation::Read]),
+            ..DiskFaultState::default()
         },
-        Trouble { packed: true, ..Trouble::default() },
-        Trouble { read_only: true, ..Trouble::default() },
-        Trouble {
+        DiskFaultState { packed: true, ..DiskFaultState::default() },
+        DiskFaultState { read_only: true, ..DiskFaultState::default() },
+        DiskFaultState {
             read_only: true,
-            broken: BTreeSet::from([Operation::Read]),
+            broken: BTreeSet::from([DiskOperation::Read]),
             delay_us: 2_000,
-            ..Trouble::default()
+            ..DiskFaultState::default()
         },
-        Trouble { bytes_per_s: NonZeroU64::new(64 << 10), ..Trouble::default() },
-        Trouble {
-            misdirects: Some(Misdirects { seed: 3, every: NonZeroU32::MIN }),
-            ..Trouble::default()
+        DiskFaultState { bytes_per_s: NonZeroU64::new(64 << 10), ..DiskFaultState::default() },
+        DiskFaultState {
+            misdirects: Some(WriteMisdirection { seed: 3, every: NonZeroU32::MIN }),
+            ..DiskFaultState::default()
         },
     ]
 }
 
 /// Opens a probe that reaches the disk through the calling thread's mount namespace.
-fn probe(machine: &Machine, stamp: u64) -> Probe {
+fn open_probe(machine: &DiskFixture, stamp: u64) -> DiskProbe {
     let thread = u32::try_from(rustix::thread::gettid().as_raw_nonzero().get()).unwrap();
-    Probe::open("n1", thread, &machine.mount, &machine.disk, stamp).unwrap()
+    DiskProbe::open("n1", thread, &machine.mount, &machine.disk, stamp).unwrap()
 }
 
 #[test]
-fn sees_each_trouble_and_its_end_and_takes_none_for_another() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        let well = Trouble::default();
-        for (number, trouble) in troubles().into_iter().enumerate() {
+fn detects_each_disk_fault_and_its_heal_without_false_positives() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        let healthy = DiskFaultState::default();
+        for (number, faults) in fault_states().into_iter().enumerate() {
             let stamp = 10 * number as u64;
-            let before = probe(machine, stamp);
+            let before = open_probe(machine, stamp);
             before.prepare().unwrap();
-            assert!(before.prove(&well, &well).unwrap().ok);
-            assert!(!before.prove(&trouble, &well).unwrap().ok, "{trouble:?} is not there");
-            machine.disk.set_trouble(trouble.clone());
-            let during = probe(machine, stamp + 1).prove(&trouble, &well).unwrap();
-            assert!(during.ok, "{trouble:?}: {}", during.said);
+            assert!(before.verify(&healthy, &healthy).unwrap().ok);
+            assert!(!before.verify(&faults, &healthy).unwrap().ok, "{faults:?} is not there");
+            machine.disk.set_faults(faults.clone());
+            let during = open_probe(machine, stamp + 1).verify(&faults, &healthy).unwrap();
+            assert!(during.ok, "{faults:?}: {}", during.said);
             assert!(
-                probe(machine, stamp + 2).prove(&well, &trouble).map_or(true, |report| !report.ok),
-                "{trouble:?} is not gone"
+                open_probe(machine, stamp + 2)
+                    .verify(&healthy, &faults)
+                    .map_or(true, |report| !report.ok),
+                "{faults:?} is not gone"
             );
-            machine.disk.set_trouble(well.clone());
-            let after = probe(machine, stamp + 3).prove(&well, &trouble).unwrap();
-            assert!(after.ok, "{trouble:?}: {}", after.said);
+            machine.disk.set_faults(healthy.clone());
+            let after = open_probe(machine, stamp + 3).verify(&healthy, &faults).unwrap();
+            assert!(after.ok, "{faults:?}: {}", after.said);
         }
     });
 }
 
 /// Returns the fault states that reject writes but neither lie about fsync nor add a delay.
-fn refusals() -> Vec<Trouble> {
-    troubles()
+fn write_rejecting_states() -> Vec<DiskFaultState> {
+    fault_states()
         .into_iter()
-        .filter(|trouble| trouble.refuses_writes() && !trouble.lies() && trouble.delay_us == 0)
+        .filter(|faults| faults.refuses_writes() && !faults.ignores_syncs() && faults.delay_us == 0)
         .collect()
 }
 
 #[test]
 #[ignore = "waits for a slow disk for a long time"]
-fn sees_that_a_disk_that_refuses_writes_is_slow_and_that_it_is_slow_no_more() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        let well = Trouble::default();
-        let slow = |refuses: &Trouble, rate| match rate {
-            true => Trouble { bytes_per_s: NonZeroU64::new(256 << 10), ..refuses.clone() },
-            false => Trouble { delay_us: 30_000, ..refuses.clone() },
+fn detects_slowness_and_its_heal_on_a_disk_that_rejects_writes() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        let healthy = DiskFaultState::default();
+        let slow = |refuses: &DiskFaultState, rate| match rate {
+            true => DiskFaultState { bytes_per_s: NonZeroU64::new(256 << 10), ..refuses.clone() },
+            false => DiskFaultState { delay_us: 30_000, ..refuses.clone() },
         };
-        let pairs = refusals()
+        let pairs = write_rejecting_states()
             .into_iter()
             .flat_map(|refuses| [false, true].map(|rate| (refuses.clone(), slow(&refuses, rate))));
         for (number, (refuses, both)) in pairs.enumerate() {
             let stamp = 10 * number as u64;
-            machine.disk.set_trouble(well.clone());
-            probe(machine, stamp).prepare().unwrap();
-            machine.disk.set_trouble(refuses.clone());
-            let none = probe(machine, stamp + 1).prove(&both, &refuses).unwrap();
+            machine.disk.set_faults(healthy.clone());
+            open_probe(machine, stamp).prepare().unwrap();
+            machine.disk.set_faults(refuses.clone());
+            let none = open_probe(machine, stamp + 1).verify(&both, &refuses).unwrap();
             assert!(!none.ok, "{both:?} is not slow: {}", none.said);
-            machine.disk.set_trouble(both.clone());
-            let during = probe(machine, stamp + 2).prove(&both, &refuses).unwrap();
+            machine.disk.set_faults(both.clone());
+            let during = open_probe(machine, stamp + 2).verify(&both, &refuses).unwrap();
             assert!(during.ok && during.said.contains("a read"), "{both:?}: {}", during.said);
-            let still = probe(machine, stamp + 3).prove(&refuses, &both).unwrap();
+            let still = open_probe(machine, stamp + 3).verify(&refuses, &both).unwrap();
             assert!(!still.ok, "{both:?} is slow still: {}", still.said);
-            machine.disk.set_trouble(refuses.clone());
-            let after = probe(machine, stamp + 4).prove(&refuses, &both).unwrap();
+            machine.disk.set_faults(refuses.clone());
+            let after = open_probe(machine, stamp + 4).verify(&refuses, &both).unwrap();
             assert!(after.ok, "{both:?}: {}", after.said);
         }
     });
 }
 
 #[test]
-fn what_waits_for_a_slow_disk_waits_no_longer_than_it_is_slow() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+fn healing_a_slow_disk_releases_pending_writes() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let hours = [
-            Trouble { bytes_per_s: NonZeroU64::new(1), ..Trouble::default() },
-            Trouble { delay_us: 3_600_000_000, ..Trouble::default() },
+            DiskFaultState { bytes_per_s: NonZeroU64::new(1), ..DiskFaultState::default() },
+            DiskFaultState { delay_us: 3_600_000_000, ..DiskFaultState::default() },
         ];
         for slow in hours {
             let path = machine.path("log");
             std::fs::write(&path, b"there").unwrap();
-            machine.disk.set_trouble(slow);
+            machine.disk.set_faults(slow);
             let (begun, writes) = std::sync::mpsc::channel();
             let writer = std::thread::spawn(move || {
                 begun.send(nix::unistd::gettid()).unwrap();
@@ -139,7 +149,7 @@ fn what_waits_for_a_slow_disk_waits_no_longer_than_it_is_slow() {
             while !std::fs::read_to_string(&waits_in).unwrap().contains("request_wait_answer") {
                 std::thread::yield_now();
             }
-            machine.disk.set_trouble(Trouble::default());
+            machine.disk.set_faults(DiskFaultState::default());
             writer.join().unwrap();
             assert_eq!(crate::machine::read(&machine.path("log")).len(), 5 + 8_192);
         }
@@ -148,12 +158,12 @@ fn what_waits_for_a_slow_disk_waits_no_longer_than_it_is_slow() {
 
 #[test]
 #[ignore = "waits for a slow disk for a long time"]
-fn sees_that_one_of_two_slow_faults_is_gone_and_that_it_is_not() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        let slow = |delay_ms: u64, kib_per_s: u64| Trouble {
+fn detects_whether_one_of_two_slow_disk_faults_is_healed() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        let slow = |delay_ms: u64, kib_per_s: u64| DiskFaultState {
             delay_us: delay_ms * 1_000,
             bytes_per_s: NonZeroU64::new(kib_per_s << 10),
-            ..Trouble::default()
+            ..DiskFaultState::default()
         };
         let pairs = [
             (slow(200, 0), slow(90, 0)),
@@ -163,80 +173,88 @@ fn sees_that_one_of_two_slow_faults_is_gone_and_that_it_is_not() {
         ];
         for (number, (both, one)) in pairs.into_iter().enumerate() {
             let stamp = 10 * number as u64;
-            machine.disk.set_trouble(Trouble::default());
-            probe(machine, stamp).prepare().unwrap();
-            machine.disk.set_trouble(both.clone());
-            let during = probe(machine, stamp + 1).prove(&both, &one).unwrap();
+            machine.disk.set_faults(DiskFaultState::default());
+            open_probe(machine, stamp).prepare().unwrap();
+            machine.disk.set_faults(both.clone());
+            let during = open_probe(machine, stamp + 1).verify(&both, &one).unwrap();
             assert!(during.ok, "{both:?}: {}", during.said);
-            let still = probe(machine, stamp + 2).prove(&one, &both).unwrap();
+            let still = open_probe(machine, stamp + 2).verify(&one, &both).unwrap();
             assert!(!still.ok, "all of {both:?} is there still: {}", still.said);
-            machine.disk.set_trouble(one.clone());
-            let after = probe(machine, stamp + 3).prove(&one, &both).unwrap();
+            machine.disk.set_faults(one.clone());
+            let after = open_probe(machine, stamp + 3).verify(&one, &both).unwrap();
             assert!(after.ok, "{one:?} is left: {}", after.said);
-            machine.disk.set_trouble(Trouble::default());
-            let gone = probe(machine, stamp + 4).prove(&one, &both).unwrap();
+            machine.disk.set_faults(DiskFaultState::default());
+            let gone = open_probe(machine, stamp + 4).verify(&one, &both).unwrap();
             assert!(!gone.ok, "nothing is left: {}", gone.said);
         }
     });
 }
 
 #[test]
-fn the_bytes_that_prove_a_power_cut_can_be_left_wherever_the_trouble_says_so() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        for (number, trouble) in troubles().into_iter().enumerate() {
+fn a_power_cut_can_be_verified_unless_the_fault_state_hides_it() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        for (number, faults) in fault_states().into_iter().enumerate() {
             let stamp = 10 * number as u64;
-            machine.disk.set_trouble(Trouble::default());
-            probe(machine, stamp).prepare().unwrap();
-            machine.disk.set_trouble(trouble.clone());
-            let left = probe(machine, stamp + 1).leave();
-            let proved =
-                left.is_ok_and(|left| left.cut_power(Cut::Clean, trouble.lies()).unwrap().ok);
+            machine.disk.set_faults(DiskFaultState::default());
+            open_probe(machine, stamp).prepare().unwrap();
+            machine.disk.set_faults(faults.clone());
+            let markers = open_probe(machine, stamp + 1).prepare_power_cut();
+            let proved = markers.is_ok_and(|markers| {
+                markers.cut_power(PowerCut::Clean, faults.ignores_syncs()).unwrap().ok
+            });
             // The probe's marker bytes may still get written if only reads or directory operations
             // fail, or
             // if a misdirected write lands correctly by chance. Nothing relies on that.
-            let may_be_left = !trouble.broken.is_empty() || trouble.misdirects.is_some();
+            let may_be_written = !faults.broken.is_empty() || faults.misdirects.is_some();
             assert!(
-                proved != trouble.hides_a_power_cut() || (proved && may_be_left),
-                "{trouble:?}: {proved}"
+                proved != faults.prevents_power_cut_probe() || (proved && may_be_written),
+                "{faults:?}: {proved}"
             );
-            machine.disk.set_trouble(Trouble::default());
-            machine.cut_power(Cut::Clean);
+            machine.disk.set_faults(DiskFaultState::default());
+            machine.cut_power(PowerCut::Clean);
         }
     });
 }
 
 #[test]
-fn sees_what_a_power_cut_took_and_what_it_kept() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        for (stamp, cut) in [(1, Cut::Clean), (2, Cut::Torn(5)), (3, Cut::Clean)] {
-            let left = probe(machine, stamp).leave().unwrap();
-            let report = left.cut_power(cut, false).unwrap();
+fn detects_what_a_power_cut_lost_and_what_it_kept() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        for (stamp, cut) in [(1, PowerCut::Clean), (2, PowerCut::Torn(5)), (3, PowerCut::Clean)] {
+            let markers = open_probe(machine, stamp).prepare_power_cut().unwrap();
+            let report = markers.cut_power(cut, false).unwrap();
             assert!(report.ok && report.said.starts_with("synced bytes are intact"), "{report:?}");
-            machine.cut_power(Cut::Clean);
+            machine.cut_power(PowerCut::Clean);
         }
     });
 }
 
 #[test]
-fn a_power_cut_of_a_disk_that_lied_is_seen_as_one_that_took_synced_bytes() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        probe(machine, 1).prepare().unwrap();
-        machine.disk.set_trouble(Trouble { sync: Some(SyncTrouble::Lies), ..Trouble::default() });
-        let report = probe(machine, 2).leave().unwrap().cut_power(Cut::Clean, true).unwrap();
+fn a_power_cut_after_a_lying_fsync_is_reported_as_losing_synced_bytes() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        open_probe(machine, 1).prepare().unwrap();
+        machine.disk.set_faults(DiskFaultState {
+            sync: Some(SyncFault::Lies),
+            ..DiskFaultState::default()
+        });
+        let report = open_probe(machine, 2)
+            .prepare_power_cut()
+            .unwrap()
+            .cut_power(PowerCut::Clean, true)
+            .unwrap();
         assert!(report.ok && report.said.starts_with("synced bytes are lost"), "{report:?}");
-        machine.cut_power(Cut::Clean);
+        machine.cut_power(PowerCut::Clean);
         // Verification must fail if the probe is told that fsync is honest.
-        let left = probe(machine, 3).leave().unwrap();
-        assert!(!left.cut_power(Cut::Clean, false).unwrap().ok);
+        let markers = open_probe(machine, 3).prepare_power_cut().unwrap();
+        assert!(!markers.cut_power(PowerCut::Clean, false).unwrap().ok);
     });
 }
 
 #[test]
-fn rot_is_seen_by_readers_and_survives_power_cuts_and_nothing_durable_cannot_rot() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
-        let rot = Rot { seed: 11, flips: 5, file: None };
-        probe(machine, 1).prepare().unwrap();
-        let nothing = probe(machine, 1).rot(&rot).unwrap();
+fn bit_rot_needs_durable_data_reaches_readers_and_survives_power_cuts() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
+        let rot = BitRot { seed: 11, flips: 5, file: None };
+        open_probe(machine, 1).prepare().unwrap();
+        let nothing = open_probe(machine, 1).inject_bit_rot(&rot).unwrap();
         assert!(
             !nothing.ok && nothing.flips.is_empty() && !machine.disk.is_damaged(),
             "{nothing:?}"
@@ -251,8 +269,8 @@ fn rot_is_seen_by_readers_and_survives_power_cuts_and_nothing_durable_cannot_rot
         }
         // Fill the page cache, which the bit rot must then invalidate.
         assert_eq!(std::fs::read(&path).unwrap(), written);
-        let mapped_before = map(&path);
-        let report = probe(machine, 2).rot(&rot).unwrap();
+        let mapped_before = mmap_in_child(&path);
+        let report = open_probe(machine, 2).inject_bit_rot(&rot).unwrap();
         assert!(report.ok && report.flips.len() == 5 && machine.disk.is_damaged(), "{report:?}");
         let mut expected = written;
         for flip in &report.flips {
@@ -261,13 +279,13 @@ fn rot_is_seen_by_readers_and_survives_power_cuts_and_nothing_durable_cannot_rot
         }
         assert_eq!(std::fs::read(&path).unwrap(), expected);
         assert_eq!(mapped_before(), expected, "a mapping sees it, too");
-        machine.cut_power(Cut::Clean);
+        machine.cut_power(PowerCut::Clean);
         assert_eq!(std::fs::read(&path).unwrap(), expected, "it is the disk's");
     });
 }
 
 /// Maps `path` in a child process and returns a closure that reads the mapping.
-fn map(path: &std::path::Path) -> impl FnOnce() -> Vec<u8> {
+fn mmap_in_child(path: &std::path::Path) -> impl FnOnce() -> Vec<u8> {
     use std::io::{Read, Write};
     let program = "import mmap,sys\nf=open(sys.argv[1],'rb')\nm=mmap.mmap(f.fileno(),0,prot=mmap.PROT_READ)\n\
         n=len(m[:])\nsys.stdin.read(1)\nsys.stdout.buffer.write(m[:n])";
@@ -290,17 +308,17 @@ fn map(path: &std::path::Path) -> impl FnOnce() -> Vec<u8> {
 }
 
 #[test]
-fn a_misdirected_write_damages_another_place_and_leaves_its_own_as_it_was() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+fn a_misdirected_write_damages_another_range_and_not_its_destination() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let (path, other) = (machine.path("log"), machine.path("other"));
         std::fs::write(&path, vec![1; 8_192]).unwrap();
         std::fs::write(&other, vec![2; 8_192]).unwrap();
         for synced in [&path, &other, &machine.mount] {
             std::fs::File::open(synced).unwrap().sync_all().unwrap();
         }
-        machine.disk.set_trouble(Trouble {
-            misdirects: Some(Misdirects { seed: 8, every: NonZeroU32::new(2).unwrap() }),
-            ..Trouble::default()
+        machine.disk.set_faults(DiskFaultState {
+            misdirects: Some(WriteMisdirection { seed: 8, every: NonZeroU32::new(2).unwrap() }),
+            ..DiskFaultState::default()
         });
         let append = |byte: u8| {
             use std::io::Write;
@@ -310,7 +328,7 @@ fn a_misdirected_write_damages_another_place_and_leaves_its_own_as_it_was() {
         };
         append(9);
         append(7);
-        machine.disk.set_trouble(Trouble::default());
+        machine.disk.set_faults(DiskFaultState::default());
         assert_eq!((machine.disk.take_misplaced(), machine.disk.is_damaged()), (1, true));
         let bytes = [
             machine.disk.durable_bytes("log".as_ref()),
@@ -323,27 +341,28 @@ fn a_misdirected_write_damages_another_place_and_leaves_its_own_as_it_was() {
             (&[0; 512][..], &[7; 512][..]),
             "the second write arrived"
         );
-        let places =
+        let count_bytes =
             |byte: u8| log[..8_192].iter().chain(&other).filter(|has| **has == byte).count();
         assert_eq!(
-            (places(9), places(1) + places(2)),
+            (count_bytes(9), count_bytes(1) + count_bytes(2)),
             (512, 15_872),
             "the first one stands in another's place"
         );
-        machine.cut_power(Cut::Clean);
+        machine.cut_power(PowerCut::Clean);
         assert_eq!(std::fs::read(&path).unwrap(), log);
     });
 }
 
 #[test]
-fn a_packed_disk_takes_writes_again_when_something_is_removed() {
-    with_machine(Rules::PosixStrict, Caching::Through, |machine| {
+fn a_full_disk_accepts_writes_again_after_a_file_is_removed() {
+    with_disk(DurabilityRules::PosixStrict, WriteCaching::Through, |machine| {
         let (path, ballast) = (machine.path("log"), machine.path("ballast"));
         std::fs::write(&path, b"log").unwrap();
         std::fs::write(&ballast, vec![5; 20_000]).unwrap();
-        machine.disk.set_trouble(Trouble { packed: true, ..Trouble::default() });
-        let number = |done: std::io::Result<()>| done.err().and_then(|error| error.raw_os_error());
-        assert_eq!(number(std::fs::write(machine.path("new"), b"")), Some(libc::ENOSPC));
+        machine.disk.set_faults(DiskFaultState { packed: true, ..DiskFaultState::default() });
+        let errno =
+            |result: std::io::Result<()>| result.err().and_then(|error| error.raw_os_error());
+        assert_eq!(errno(std::fs::write(machine.path("new"), b"")), Some(libc::ENOSPC));
         let overwrite = |bytes: &[u8]| {
             use std::os::unix::fs::FileExt;
             std::fs::OpenOptions::new()
@@ -352,22 +371,18 @@ fn a_packed_disk_takes_writes_again_when_something_is_removed() {
                 .and_then(|file| file.write_all_at(bytes, 0))
         };
         assert_eq!(
-            number(overwrite(b"LOG")),
+            errno(overwrite(b"LOG")),
             Some(libc::ENOSPC),
             "even what replaces bytes needs room"
         );
         assert_eq!(
-            (std::fs::read(&path).unwrap(), machine.disk.room()),
+            (std::fs::read(&path).unwrap(), machine.disk.free_bytes()),
             (b"log".to_vec(), Some(0))
         );
         std::fs::remove_file(&ballast).unwrap();
         std::fs::File::open(&machine.mount).unwrap().sync_all().unwrap();
-        assert_eq!(machine.disk.room(), Some(6 * 4_096));
-        assert_eq!(number(overwrite(b"LOG")), None);
-        assert_eq!(
-            number(overwrite(&[3; 28_000])),
-            Some(libc::ENOSPC),
-            "but no more than there is"
-        );
+        assert_eq!(machine.disk.free_bytes(), Some(6 * 4_096));
+        assert_eq!(errno(overwrite(b"LOG")), None);
+        assert_eq!(errno(overwrite(&[3; 28_000])), Some(libc::ENOSPC), "but no more than there is");
     });
 }

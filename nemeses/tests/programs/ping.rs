@@ -5,22 +5,22 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::Command;
 
-use squall_nemeses::link::{Quality, Reorder};
+use squall_nemeses::link_quality::{LinkQuality, ReorderSettings};
 
-use self::Until::{AllAnswered, LaterAnswered, Silence};
-use crate::support::program::{BOUND, Running, find};
-use crate::support::requirements::missing;
-use crate::support::wired::{Wired, each_network};
-use crate::{is_binomial, said};
+use self::PingStopCondition::{AllAnswered, LaterAnswered, Silence};
+use crate::support::program::{ChildGuard, TIMEOUT, find_program};
+use crate::support::requirements::report_missing;
+use crate::support::wired::{NetworkFixture, for_each_network};
+use crate::{combined_output, fits_binomial};
 
 /// Enough pings to measure a probability. They are 2 ms apart, ping's unprivileged minimum.
-const MANY: u32 = 300;
-const FEW: u32 = 20;
+const MANY_PINGS: u32 = 300;
+const FEW_PINGS: u32 = 20;
 
 /// The event that ends a measurement of the first `n` pings. By itself, ping waits only two round
 /// trips for its last answers, and a busy machine delivers them later than that.
 #[derive(Clone, Copy)]
-enum Until {
+enum PingStopCondition {
     /// Each of the `n` pings is answered, and a later one too.
     AllAnswered,
     /// A later ping is answered. On a link that keeps the order, the unanswered ones are then lost.
@@ -31,7 +31,7 @@ enum Until {
 
 /// Parsed output of ping for its first `sent` requests.
 #[derive(Debug)]
-struct Pinged {
+struct PingReport {
     sent: u32,
     received: u32,
     duplicates: u32,
@@ -42,9 +42,9 @@ struct Pinged {
     text: String,
 }
 
-impl Pinged {
+impl PingReport {
     /// Returns whether every reply arrived exactly once and in order.
-    fn is_whole(&self) -> bool {
+    fn is_complete_and_ordered(&self) -> bool {
         self.order.iter().copied().eq(1..=self.sent)
     }
 
@@ -52,104 +52,119 @@ impl Pinged {
         self.times_ms.iter().copied().fold(f64::INFINITY, f64::min)
     }
 
-    fn lost(&self) -> u32 {
+    fn n_lost(&self) -> u32 {
         self.sent - self.received
     }
 }
 
-fn ping(wired: &Wired, n: u32, options: &[&str], until: Until) -> Pinged {
+fn ping(
+    cluster: &NetworkFixture,
+    n: u32,
+    options: &[&str],
+    until: PingStopCondition,
+) -> PingReport {
     let mut command = Command::new("ping");
-    command.args(["-n", "-i", "0.002"]).args(options).arg(wired.star.address("n2").to_string());
+    command.args(["-n", "-i", "0.002"]).args(options).arg(cluster.star.address("n2").to_string());
     if let Silence = until {
-        let text = wired.star.at("n1", || said(command.args(["-W", "1", "-c", &n.to_string()])));
+        let text = cluster
+            .star
+            .on_node("n1", || combined_output(command.args(["-W", "1", "-c", &n.to_string()])));
         assert!(text.contains(&format!("{n} packets transmitted")), "{text}");
-        return parse(text, n);
+        return parse_report(text, n);
     }
     // The deadline makes ping exit if the stop condition is never met.
-    command.args(["-w", &BOUND.as_secs().to_string()]).env("LC_ALL", "C");
+    command.args(["-w", &TIMEOUT.as_secs().to_string()]).env("LC_ALL", "C");
     let (output, writer) = std::io::pipe().unwrap();
     command.stdout(writer.try_clone().unwrap()).stderr(writer);
-    let _ping = Running(wired.star.at("n1", move || command.spawn().unwrap()));
+    let _ping = ChildGuard(cluster.star.on_node("n1", move || command.spawn().unwrap()));
     let (mut text, mut answered) = (String::new(), BTreeSet::new());
     for line in BufReader::new(output).lines().map(Result::unwrap) {
-        answered.extend(answer(&line).map(|(number, _)| number));
+        answered.extend(parse_reply(&line).map(|(number, _)| number));
         text.extend([&line, "\n"]);
         let is_complete =
             matches!(until, LaterAnswered) || (1..=n).all(|it| answered.contains(&it));
         if is_complete && answered.last() > Some(&n) {
-            return parse(text, n);
+            return parse_report(text, n);
         }
     }
-    panic!("answers are missing after {BOUND:?}: {text}");
+    panic!("answers are missing after {TIMEOUT:?}: {text}");
 }
 
 /// Parses the sequence number and the round-trip time in ms, if `line` reports a reply.
-fn answer(line: &str) -> Option<(u32, f64)> {
-    let after = |mark: &str| line.split_once(mark).unwrap().1.split(' ').next().unwrap();
+fn parse_reply(line: &str) -> Option<(u32, f64)> {
+    let after = |prefix: &str| line.split_once(prefix).unwrap().1.split(' ').next().unwrap();
     let parse = || (after("icmp_seq=").parse().unwrap(), after("time=").parse().unwrap());
     line.contains("bytes from").then(parse)
 }
 
-fn parse(text: String, sent: u32) -> Pinged {
-    let lines = || text.lines().filter(|line| answer(line).is_some_and(|it| it.0 <= sent));
-    let (order, times_ms): (Vec<u32>, _) = lines().filter_map(answer).unzip();
+fn parse_report(text: String, sent: u32) -> PingReport {
+    let lines = || text.lines().filter(|line| parse_reply(line).is_some_and(|it| it.0 <= sent));
+    let (order, times_ms): (Vec<u32>, _) = lines().filter_map(parse_reply).unzip();
     let duplicates = lines().filter(|line| line.contains("(DUP!)")).count() as u32;
     let received = BTreeSet::from_iter(&order).len() as u32;
-    Pinged { sent, received, duplicates, order, times_ms, text }
+    PingReport { sent, received, duplicates, order, times_ms, text }
 }
 
 /// Pings n2 from n1 before, during and after `quality` applies, on each network that supports it.
 /// `check_effect` receives the report from during the fault.
-fn check(
+fn check_with_ping(
     test: &str,
-    quality: &Quality,
-    (n, until): (u32, Until),
+    quality: &LinkQuality,
+    (n, until): (u32, PingStopCondition),
     options: &[&str],
-    bites: impl Fn(&Pinged),
+    check_effect: impl Fn(&PingReport),
 ) {
-    each_network(test, 2, |wired| {
-        if let Err(why) = find("ping", "iputils-ping") {
-            return missing(test, &why);
+    for_each_network(test, 2, |cluster| {
+        if let Err(why) = find_program("ping", "iputils-ping") {
+            return report_missing(test, &why);
         }
-        if !wired.takes(quality) {
+        if !cluster.supports(quality) {
             return;
         }
-        let well = |when: &str| {
-            let pinged = ping(wired, FEW, options, AllAnswered);
-            assert!(pinged.is_whole() && pinged.fastest_ms() < 20.0, "{when}: {}", pinged.text);
+        let check_healthy = |when: &str| {
+            let report = ping(cluster, FEW_PINGS, options, AllAnswered);
+            assert!(
+                report.is_complete_and_ordered() && report.fastest_ms() < 20.0,
+                "{when}: {}",
+                report.text
+            );
         };
-        well("before the fault");
-        wired.apply(&[("n1", "n2", quality)]);
-        bites(&ping(wired, n, options, until));
-        wired.apply(&[]);
-        well("after the heal");
+        check_healthy("before the fault");
+        cluster.apply(&[("n1", "n2", quality)]);
+        check_effect(&ping(cluster, n, options, until));
+        cluster.apply(&[]);
+        check_healthy("after the heal");
     });
 }
 
 #[test]
-fn shows_what_ping_said() {
+fn parses_the_output_of_ping() {
     let text = "1008 bytes from 10.9.0.2: icmp_seq=2 ttl=64 time=0.030 ms\n\
         1008 bytes from 10.9.0.2: icmp_seq=1 ttl=64 time=12.5 ms\n\
         1008 bytes from 10.9.0.2: icmp_seq=1 ttl=64 time=12.6 ms (DUP!)\n\
         1008 bytes from 10.9.0.2: icmp_seq=5 ttl=64 time=0.040 ms\n";
-    let pinged = parse(text.into(), 4);
-    assert_eq!((pinged.sent, pinged.received, pinged.duplicates), (4, 2, 1));
-    assert_eq!(pinged.order, [2, 1, 1]);
-    assert_eq!(pinged.times_ms, [0.03, 12.5, 12.6]);
-    assert!(!pinged.is_whole() && pinged.lost() == 2);
+    let report = parse_report(text.into(), 4);
+    assert_eq!((report.sent, report.received, report.duplicates), (4, 2, 1));
+    assert_eq!(report.order, [2, 1, 1]);
+    assert_eq!(report.times_ms, [0.03, 12.5, 12.6]);
+    assert!(!report.is_complete_and_ordered() && report.n_lost() == 2);
 }
 
 #[test]
 #[ignore = "needs ping"]
-fn a_delay_is_in_every_time_that_ping_takes() {
-    let quality = Quality { delay_us: 40_000, ..Quality::default() };
-    check(
-        "ping::a_delay_is_in_every_time_that_ping_takes",
+fn a_delay_adds_to_every_round_trip_time() {
+    let quality = LinkQuality { delay_us: 40_000, ..LinkQuality::default() };
+    check_with_ping(
+        "ping::a_delay_adds_to_every_round_trip_time",
         &quality,
-        (FEW, AllAnswered),
+        (FEW_PINGS, AllAnswered),
         &[],
-        |pinged| {
-            assert!(pinged.is_whole() && pinged.fastest_ms() >= 40.0, "{}", pinged.text);
+        |report| {
+            assert!(
+                report.is_complete_and_ordered() && report.fastest_ms() >= 40.0,
+                "{}",
+                report.text
+            );
         },
     );
 }
@@ -157,17 +172,17 @@ fn a_delay_is_in_every_time_that_ping_takes() {
 #[test]
 #[ignore = "needs ping"]
 fn loss_is_what_ping_counts_as_loss() {
-    let quality = Quality { loss_ppm: 200_000, ..Quality::default() };
-    check(
+    let quality = LinkQuality { loss_ppm: 200_000, ..LinkQuality::default() };
+    check_with_ping(
         "ping::loss_is_what_ping_counts_as_loss",
         &quality,
-        (MANY, LaterAnswered),
+        (MANY_PINGS, LaterAnswered),
         &[],
-        |pinged| {
+        |report| {
             assert!(
-                is_binomial(pinged.lost(), MANY, 0.2) && pinged.duplicates == 0,
+                fits_binomial(report.n_lost(), MANY_PINGS, 0.2) && report.duplicates == 0,
                 "{}",
-                pinged.text
+                report.text
             );
         },
     );
@@ -176,17 +191,17 @@ fn loss_is_what_ping_counts_as_loss() {
 #[test]
 #[ignore = "needs ping"]
 fn duplicates_are_what_ping_counts_as_duplicates() {
-    let quality = Quality { duplicate_ppm: 200_000, ..Quality::default() };
-    check(
+    let quality = LinkQuality { duplicate_ppm: 200_000, ..LinkQuality::default() };
+    check_with_ping(
         "ping::duplicates_are_what_ping_counts_as_duplicates",
         &quality,
-        (MANY, AllAnswered),
+        (MANY_PINGS, AllAnswered),
         &[],
-        |pinged| {
+        |report| {
             assert!(
-                is_binomial(pinged.duplicates, MANY, 0.2) && pinged.lost() == 0,
+                fits_binomial(report.duplicates, MANY_PINGS, 0.2) && report.n_lost() == 0,
                 "{}",
-                pinged.text
+                report.text
             );
         },
     );
@@ -195,21 +210,21 @@ fn duplicates_are_what_ping_counts_as_duplicates() {
 #[test]
 #[ignore = "needs ping"]
 fn reordered_answers_come_late_and_after_others() {
-    let quality = Quality {
-        reorder: Some(Reorder { share_ppm: 200_000, by_us: 30_000 }),
-        ..Quality::default()
+    let quality = LinkQuality {
+        reorder: Some(ReorderSettings { share_ppm: 200_000, by_us: 30_000 }),
+        ..LinkQuality::default()
     };
-    check(
+    check_with_ping(
         "ping::reordered_answers_come_late_and_after_others",
         &quality,
-        (MANY, AllAnswered),
+        (MANY_PINGS, AllAnswered),
         &[],
-        |pinged| {
-            let late = pinged.times_ms.iter().filter(|time| **time >= 30.0).count();
+        |report| {
+            let late = report.times_ms.iter().filter(|time| **time >= 30.0).count();
             assert!(
-                late > 20 && !pinged.order.is_sorted() && pinged.lost() == 0,
+                late > 20 && !report.order.is_sorted() && report.n_lost() == 0,
                 "{}",
-                pinged.text
+                report.text
             );
         },
     );
@@ -217,64 +232,68 @@ fn reordered_answers_come_late_and_after_others() {
 
 #[test]
 #[ignore = "needs ping"]
-fn what_is_damaged_on_the_wire_is_lost_to_ping() {
-    let quality = Quality { corrupt_ppm: 200_000, ..Quality::default() };
-    check(
-        "ping::what_is_damaged_on_the_wire_is_lost_to_ping",
+fn ping_counts_corrupted_packets_as_lost() {
+    let quality = LinkQuality { corrupt_ppm: 200_000, ..LinkQuality::default() };
+    check_with_ping(
+        "ping::ping_counts_corrupted_packets_as_lost",
         &quality,
-        (MANY, LaterAnswered),
+        (MANY_PINGS, LaterAnswered),
         &[],
-        |pinged| {
-            let is_unharmed = !pinged.text.contains("wrong data");
-            assert!(is_binomial(pinged.lost(), MANY, 0.2) && is_unharmed, "{}", pinged.text);
+        |report| {
+            let is_unharmed = !report.text.contains("wrong data");
+            assert!(
+                fits_binomial(report.n_lost(), MANY_PINGS, 0.2) && is_unharmed,
+                "{}",
+                report.text
+            );
         },
     );
 }
 
 #[test]
 #[ignore = "needs ping"]
-fn a_forged_answer_is_wrong_data_to_ping() {
-    let quality = Quality { corrupt_past_checksum_ppm: 1_000_000, ..Quality::default() };
+fn ping_reports_a_forged_payload_as_wrong_data() {
+    let quality = LinkQuality { corrupt_past_checksum_ppm: 1_000_000, ..LinkQuality::default() };
     let large = ["-s", "1400"];
-    check(
-        "ping::a_forged_answer_is_wrong_data_to_ping",
+    check_with_ping(
+        "ping::ping_reports_a_forged_payload_as_wrong_data",
         &quality,
-        (FEW, AllAnswered),
+        (FEW_PINGS, AllAnswered),
         &large,
-        |pinged| {
+        |report| {
             // The flipped bit may fall in ping's 16-byte timestamp, which ping does not compare.
-            let wrong = pinged.text.matches("wrong data byte").count();
-            assert!(wrong >= 15 && pinged.lost() == 0, "{}", pinged.text);
+            let wrong = report.text.matches("wrong data byte").count();
+            assert!(wrong >= 15 && report.n_lost() == 0, "{}", report.text);
         },
     );
 }
 
 #[test]
 #[ignore = "needs ping"]
-fn a_cut_of_either_way_takes_every_answer() {
-    const NAME: &str = "ping::a_cut_of_either_way_takes_every_answer";
-    each_network(NAME, 3, |wired| {
-        if let Err(why) = find("ping", "iputils-ping") {
-            return missing(NAME, &why);
+fn a_cut_in_either_direction_loses_every_reply() {
+    const NAME: &str = "ping::a_cut_in_either_direction_loses_every_reply";
+    for_each_network(NAME, 3, |cluster| {
+        if let Err(why) = find_program("ping", "iputils-ping") {
+            return report_missing(NAME, &why);
         }
-        let cut = Quality::cut();
+        let cut = LinkQuality::cut();
         for links in [[("n1", "n2", &cut)], [("n2", "n1", &cut)]] {
-            assert!(ping(wired, FEW, &[], AllAnswered).is_whole());
-            wired.apply(&links);
-            let pinged = ping(wired, FEW, &[], Silence);
-            assert!(pinged.received == 0 && !pinged.text.contains("nreachable"), "{}", pinged.text);
-            wired.apply(&[]);
+            assert!(ping(cluster, FEW_PINGS, &[], AllAnswered).is_complete_and_ordered());
+            cluster.apply(&links);
+            let report = ping(cluster, FEW_PINGS, &[], Silence);
+            assert!(report.received == 0 && !report.text.contains("nreachable"), "{}", report.text);
+            cluster.apply(&[]);
         }
         // Cuts of the links from n3 do not affect pings from n1 to n2.
-        wired.apply(&[("n3", "n2", &cut), ("n3", "n1", &cut)]);
-        assert!(ping(wired, FEW, &[], AllAnswered).is_whole());
+        cluster.apply(&[("n3", "n2", &cut), ("n3", "n1", &cut)]);
+        assert!(ping(cluster, FEW_PINGS, &[], AllAnswered).is_complete_and_ordered());
     });
 }
 
 #[test]
 #[ignore = "needs ping"]
 fn a_black_hole_swallows_large_pings_in_silence() {
-    let quality = Quality { mtu: Some(1200), ..Quality::default() };
+    let quality = LinkQuality { mtu: Some(1200), ..LinkQuality::default() };
     const NAME: &str = "ping::a_black_hole_swallows_large_pings_in_silence";
     // The headers add 28 bytes. The last ping is sent in two fragments, and the first is too large.
     for (options, passes) in [
@@ -282,21 +301,21 @@ fn a_black_hole_swallows_large_pings_in_silence() {
         (&["-M", "do", "-s", "1173"], false),
         (&["-s", "2000"], false),
     ] {
-        check(
+        check_with_ping(
             NAME,
             &quality,
-            (FEW, if passes { AllAnswered } else { Silence }),
+            (FEW_PINGS, if passes { AllAnswered } else { Silence }),
             options,
-            |pinged| {
+            |report| {
                 assert!(
-                    if passes { pinged.is_whole() } else { pinged.received == 0 },
+                    if passes { report.is_complete_and_ordered() } else { report.received == 0 },
                     "{}",
-                    pinged.text
+                    report.text
                 );
                 assert!(
-                    !pinged.text.contains("needed") && !pinged.text.contains("too long"),
+                    !report.text.contains("needed") && !report.text.contains("too long"),
                     "{}",
-                    pinged.text
+                    report.text
                 );
             },
         );

@@ -29,23 +29,23 @@ use std::time::Duration;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 pub(crate) use requirements::skip;
-use squall_nemeses::netlink::Netlink;
-use squall_nemeses::switch::{End, Switch};
-use squall_nemeses::{Target, netns};
+use squall_nemeses::netlink::NetlinkSocket;
+use squall_nemeses::switch::{Switch, SwitchEndpoint};
+use squall_nemeses::{TargetNode, netns};
 
-const MARK: &str = "SQUALL_NEMESES_INSIDE";
+const IN_NAMESPACES_ENV: &str = "SQUALL_NEMESES_INSIDE";
 
 /// Runs `body` in fresh user, network and mount namespaces. `test` is the full name of the calling
 /// test.
-pub(crate) fn inside(test: &str, body: impl FnOnce()) {
-    if std::env::var_os(MARK).is_some_and(|inside| inside == test) {
+pub(crate) fn run_isolated(test: &str, body: impl FnOnce()) {
+    if std::env::var_os(IN_NAMESPACES_ENV).is_some_and(|inside| inside == test) {
         return body();
     }
-    let mut again = Command::new(std::env::current_exe().unwrap());
-    again
+    let mut child = Command::new(std::env::current_exe().unwrap());
+    child
         .args(["--include-ignored", "--exact", test, "--nocapture", "--test-threads=1"])
-        .env(MARK, test);
-    match in_namespaces(&mut again).output() {
+        .env(IN_NAMESPACES_ENV, test);
+    match unshare_before_exec(&mut child).output() {
         Ok(output) => {
             let text =
                 String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
@@ -68,7 +68,7 @@ pub(crate) fn inside(test: &str, body: impl FnOnce()) {
 /// Returns the PID of the original test process, both inside and outside the namespaces.
 /// Tests use it to name files that the two processes share.
 pub(crate) fn outer_pid(test: &str) -> u32 {
-    if std::env::var_os(MARK).is_some_and(|inside| inside == test) {
+    if std::env::var_os(IN_NAMESPACES_ENV).is_some_and(|inside| inside == test) {
         std::os::unix::process::parent_id()
     } else {
         std::process::id()
@@ -80,7 +80,7 @@ pub(crate) fn outer_pid(test: &str) -> u32 {
     unsafe_code,
     reason = "pre_exec: the namespaces must be made by a process that has one thread"
 )]
-pub(crate) fn in_namespaces(command: &mut Command) -> &mut Command {
+pub(crate) fn unshare_before_exec(command: &mut Command) -> &mut Command {
     let maps = [
         ("/proc/self/setgroups", "deny".to_string()),
         ("/proc/self/uid_map", format!("0 {} 1", nix::unistd::geteuid())),
@@ -109,25 +109,25 @@ pub(crate) fn in_namespaces(command: &mut Command) -> &mut Command {
 
 /// A star network of one router and the nodes `n1`, `n2`, … at 10.9.0.1, 10.9.0.2, ….
 /// If a user-space switch connects the nodes, the router has no links.
-pub(crate) struct Star {
+pub(crate) struct StarNetwork {
     pub(crate) router: OwnedFd,
-    pub(crate) targets: Vec<Target>,
+    pub(crate) targets: Vec<TargetNode>,
 }
 
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 9, 0, 254);
 
-impl Star {
+impl StarNetwork {
     /// Creates `n` nodes and `clients`, connected by a user-space switch instead of the router.
-    pub(crate) fn switched(n: u8, seed: u64) -> squall_nemeses::Result<(Star, Switch)> {
+    pub(crate) fn with_switch(n: u8, seed: u64) -> squall_nemeses::Result<(StarNetwork, Switch)> {
         fs::create_dir_all("/run/netns").unwrap();
         let router = netns::new_namespace().unwrap();
-        let mut targets: Vec<Target> = Vec::new();
+        let mut targets: Vec<TargetNode> = Vec::new();
         let mut ends = Vec::new();
         for number in 1..=n + 1 {
             let id = if number > n { "clients".to_string() } else { format!("n{number}") };
             let namespace = netns::new_namespace().unwrap();
             netns::in_namespace(&namespace, || {
-                let mut netlink = Netlink::open().unwrap();
+                let mut netlink = NetlinkSocket::open().unwrap();
                 let loopback = netlink.index("lo").unwrap();
                 netlink.set_link(loopback, true).unwrap();
             })
@@ -136,40 +136,41 @@ impl Star {
             netns::bind(&namespace, &path).unwrap();
             let address = Ipv4Addr::new(10, 9, 0, number);
             targets.push(target(&id, address, path));
-            ends.push(End { id, address, namespace });
+            ends.push(SwitchEndpoint { id, address, namespace });
         }
-        let star = Star { router, targets };
+        let star = StarNetwork { router, targets };
         Switch::open(&ends, GATEWAY, seed).map(|switch| (star, switch))
     }
 
-    pub(crate) fn new(n: u8) -> Star {
-        Star::routed(n, false)
+    pub(crate) fn new(n: u8) -> StarNetwork {
+        StarNetwork::routed(n, false)
     }
 
     /// Creates a routed star of `n` nodes and `clients`, which gets the address after the last
     /// node.
-    pub(crate) fn with_clients(n: u8) -> Star {
-        Star::routed(n, true)
+    pub(crate) fn with_clients(n: u8) -> StarNetwork {
+        StarNetwork::routed(n, true)
     }
 
-    fn routed(n: u8, clients: bool) -> Star {
+    fn routed(n: u8, clients: bool) -> StarNetwork {
         let router = netns::new_namespace().unwrap();
         fs::create_dir_all("/run/netns").unwrap();
         netns::bind(&router, "/run/netns/router".as_ref()).unwrap();
-        let mut at_router = netns::in_namespace(&router, || {
+        let mut router_netlink = netns::in_namespace(&router, || {
             fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
             for interfaces in ["all", "default"] {
                 fs::write(format!("/proc/sys/net/ipv4/conf/{interfaces}/rp_filter"), "0").unwrap();
             }
-            Netlink::open().unwrap()
+            NetlinkSocket::open().unwrap()
         })
         .unwrap();
-        let mut targets: Vec<Target> =
-            (1..=n).map(|number| add_node(&mut at_router, &format!("n{number}"), number)).collect();
+        let mut targets: Vec<TargetNode> = (1..=n)
+            .map(|number| add_node(&mut router_netlink, &format!("n{number}"), number))
+            .collect();
         if clients {
-            targets.push(add_node(&mut at_router, "clients", n + 1));
+            targets.push(add_node(&mut router_netlink, "clients", n + 1));
         }
-        let star = Star { router, targets };
+        let star = StarNetwork { router, targets };
         star.await_links();
         star
     }
@@ -179,11 +180,12 @@ impl Star {
     /// kernel's link watch has processed it, which happens once a second for the whole host
     /// (linux/net/core/link_watch.c). Until then, packets are dropped without being counted.
     fn await_links(&self) {
-        let bind =
-            |target: &Target| self.at(&target.id, || UdpSocket::bind((target.address, 0)).unwrap());
+        let bind = |target: &TargetNode| {
+            self.on_node(&target.id, || UdpSocket::bind((target.address, 0)).unwrap())
+        };
         let sockets: Vec<UdpSocket> = self.targets.iter().map(bind).collect();
-        for (place, socket) in sockets.iter().enumerate() {
-            let next = &sockets[(place + 1) % sockets.len()];
+        for (index, socket) in sockets.iter().enumerate() {
+            let next = &sockets[(index + 1) % sockets.len()];
             next.set_read_timeout(Some(Duration::from_millis(5))).unwrap();
             let arrives = || {
                 socket.send_to(b"there?", next.local_addr().unwrap()).unwrap();
@@ -192,7 +194,7 @@ impl Star {
             assert!(
                 (0..1000).any(|_| arrives()),
                 "nothing passes to the next of {}",
-                self.targets[place].id
+                self.targets[index].id
             );
         }
     }
@@ -206,14 +208,14 @@ impl Star {
     }
 
     /// Runs `work` in the network namespace of node `id`.
-    pub(crate) fn at<R: Send>(&self, id: &str, work: impl FnOnce() -> R + Send) -> R {
+    pub(crate) fn on_node<R: Send>(&self, id: &str, work: impl FnOnce() -> R + Send) -> R {
         let target = self.targets.iter().find(|target| target.id == id).unwrap();
         netns::in_namespace(netns::open(&target.namespace).unwrap(), work).unwrap()
     }
 }
 
 /// Unmounts the namespace names, so that the next star in the same test can reuse them.
-impl Drop for Star {
+impl Drop for StarNetwork {
     fn drop(&mut self) {
         for name in fs::read_dir("/run/netns").into_iter().flatten().flatten() {
             // Errors can be ignored: a name that stays mounted makes the next star fail loudly.
@@ -222,8 +224,8 @@ impl Drop for Star {
     }
 }
 
-fn target(id: &str, address: Ipv4Addr, namespace: PathBuf) -> Target {
-    Target {
+fn target(id: &str, address: Ipv4Addr, namespace: PathBuf) -> TargetNode {
+    TargetNode {
         id: id.into(),
         address,
         namespace,
@@ -233,11 +235,11 @@ fn target(id: &str, address: Ipv4Addr, namespace: PathBuf) -> Target {
     }
 }
 
-fn add_node(at_router: &mut Netlink, id: &str, number: u8) -> Target {
+fn add_node(router_netlink: &mut NetlinkSocket, id: &str, number: u8) -> TargetNode {
     let interface = format!("v-{id}");
     let address = Ipv4Addr::new(10, 9, 0, number);
     let namespace = netns::new_namespace().unwrap();
-    at_router.add_arm(&interface, &namespace, address, GATEWAY).unwrap();
+    router_netlink.attach_namespace(&interface, &namespace, address, GATEWAY).unwrap();
     let path = PathBuf::from(format!("/run/netns/{id}"));
     netns::bind(&namespace, &path).unwrap();
     target(id, address, path)

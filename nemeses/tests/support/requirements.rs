@@ -13,7 +13,7 @@ pub(crate) fn skip(test: &str, reason: &str) {
 
 /// Fails an ignored test whose program is missing, or skips it if `.ci/install` found that the
 /// distribution lacks the package named in `reason`.
-pub(crate) fn missing(test: &str, reason: &str) {
+pub(crate) fn report_missing(test: &str, reason: &str) {
     let not_packaged = std::env::var("SQUALL_NOT_PACKAGED").unwrap_or_default();
     let is_excused = not_packaged.split_whitespace().any(|package| reason.contains(package));
     assert!(is_excused, "{test} cannot run: {reason}");

@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use crate::members::NodeIndex;
 
 /// Upper bound of the first reconnect delay.
-const FIRST_MS_MAX: u64 = 20;
+const FIRST_WAIT_MS_MAX: u64 = 20;
 
 /// Upper bound of every delay. With the 500 ms connect timeout, a healed link reconnects within
 /// about a second.
@@ -20,23 +20,24 @@ const WAIT_MS_MAX: u64 = 500;
 /// The reconnect backoff state for one peer.
 #[derive(Debug)]
 pub(super) struct Backoff {
-    chance: ChaCha8Rng,
+    rng: ChaCha8Rng,
     failures: u32,
 }
 
 impl Backoff {
     /// Uses a separate RNG stream per peer, so that one peer's delays do not affect another's.
-    pub(super) fn of_peer(seed: u64, peer: NodeIndex) -> Backoff {
-        let mut chance = ChaCha8Rng::seed_from_u64(seed);
-        chance.set_stream(u64::from(peer.0));
-        Backoff { chance, failures: 0 }
+    pub(super) fn for_peer(seed: u64, peer: NodeIndex) -> Backoff {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        rng.set_stream(u64::from(peer.0));
+        Backoff { rng, failures: 0 }
     }
 
     /// Returns the next delay and doubles the ceiling for the following one.
     pub(super) fn next_wait(&mut self) -> Duration {
-        let ceiling_ms = FIRST_MS_MAX.saturating_mul(1 << self.failures.min(16)).min(WAIT_MS_MAX);
+        let ceiling_ms =
+            FIRST_WAIT_MS_MAX.saturating_mul(1 << self.failures.min(16)).min(WAIT_MS_MAX);
         self.failures = self.failures.saturating_add(1);
-        Duration::from_millis(self.chance.random_range(0..=ceiling_ms))
+        Duration::from_millis(self.rng.random_range(0..=ceiling_ms))
     }
 
     /// Resets the backoff after a successful connection.
@@ -54,14 +55,14 @@ pub(super) fn seed_from_entropy() -> u64 {
 mod tests {
     use super::*;
 
-    fn waits(seed: u64, peer: u16) -> Vec<u64> {
-        let mut backoff = Backoff::of_peer(seed, NodeIndex(peer));
+    fn sample_waits_ms(seed: u64, peer: u16) -> Vec<u64> {
+        let mut backoff = Backoff::for_peer(seed, NodeIndex(peer));
         (0..40).map(|_| backoff.next_wait().as_millis().try_into().unwrap()).collect()
     }
 
     #[test]
     fn waits_grow_to_the_cap_and_fill_the_whole_range() {
-        let waits = waits(7, 1);
+        let waits = sample_waits_ms(7, 1);
         assert!(waits[0] <= 20 && waits[1] <= 40 && waits.iter().all(|wait| *wait <= 500));
         assert!(
             waits[10..].iter().any(|wait| *wait < 150)
@@ -72,8 +73,8 @@ mod tests {
 
     #[test]
     fn a_seed_and_a_peer_give_their_own_waits() {
-        assert_eq!(waits(7, 1), waits(7, 1));
-        assert_ne!(waits(7, 1), waits(7, 2));
-        assert_ne!(waits(7, 1), waits(8, 1));
+        assert_eq!(sample_waits_ms(7, 1), sample_waits_ms(7, 1));
+        assert_ne!(sample_waits_ms(7, 1), sample_waits_ms(7, 2));
+        assert_ne!(sample_waits_ms(7, 1), sample_waits_ms(8, 1));
     }
 }

@@ -9,14 +9,14 @@ use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-use super::link::{self, Link, READ_BYTES};
+use super::link::{self, PeerLink, READ_BYTES};
 use super::outbox::Outbox;
-use super::shared::{Inbound, Shared, Side};
+use super::shared::{DriverState, InboxItem, LinkSide};
 use crate::core::ClientRef;
-use crate::frame::{Decoder, FrameError, PAYLOAD_BYTES_MAX, PEER_PAYLOAD_BYTES_MAX};
+use crate::frame::{FrameDecoder, FrameError, PAYLOAD_BYTES_MAX, PEER_PAYLOAD_BYTES_MAX};
 use crate::message::{
-    FORMAT_VERSION, FORMAT_VERSION_READ_MAX, Greeting, Outcome, PeerBody, PeerMessage, Request,
-    RequestBody, is_readable,
+    FORMAT_VERSION, FORMAT_VERSION_READ_MAX, PeerBody, PeerGreeting, PeerMessage, ReplyBody,
+    RequestBody, RequestFrame, is_readable,
 };
 
 /// Maximum key length, in bytes.
@@ -27,37 +27,40 @@ const KEY_BYTES_MAX: usize = 1024;
 const PUT_PAYLOAD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - 4096;
 
 /// The reason why a connection stopped reading client requests.
-enum End {
+enum RequestLoopExit {
     /// No more requests will be read; answer the pending ones, then close.
     Closed,
     /// A peer sent a greeting; the decoder holds the bytes that followed it.
-    Peer(Greeting, Decoder),
+    Peer(PeerGreeting, FrameDecoder),
 }
 
 /// An error reply that the driver sends without involving the core.
-struct Refusal {
+struct RequestRejection {
     id: u64,
-    outcome: Outcome,
+    outcome: ReplyBody,
     /// False if the rest of the connection's input cannot be trusted.
-    goes_on: bool,
+    keep_connection: bool,
 }
 
 /// Serves an accepted connection until it closes.
-pub(super) async fn serve<M: PeerMessage>(shared: Rc<Shared<M>>, mut socket: TcpStream) {
+pub(super) async fn serve_connection<M: PeerMessage>(
+    shared: Rc<DriverState<M>>,
+    mut socket: TcpStream,
+) {
     // Failures are harmless: replies are only delayed, and a vanished client keeps its connection
     // slot for longer.
     let _ = socket.set_nodelay(true);
-    let _ = keep_alive(&socket);
+    let _ = enable_keepalive(&socket);
     let outbox = Rc::new(Outbox::default());
     let (mut from_client, to_client) = socket.split();
     let reading = async {
-        let guard = shared.add_client(&outbox);
-        match read_requests(&shared, guard.number, &outbox, &mut from_client).await {
-            End::Closed => {
+        let guard = shared.register_client(&outbox);
+        match read_requests(&shared, guard.connection_id, &outbox, &mut from_client).await {
+            RequestLoopExit::Closed => {
                 outbox.close();
                 std::future::pending::<()>().await;
             }
-            End::Peer(greeting, decoder) => {
+            RequestLoopExit::Peer(greeting, decoder) => {
                 serve_link(&shared, &greeting, decoder, &outbox, &mut from_client).await
             }
         }
@@ -70,7 +73,7 @@ pub(super) async fn serve<M: PeerMessage>(shared: Rc<Shared<M>>, mut socket: Tcp
 
 /// Enables TCP keepalive, so that a client whose close was lost in a partition does not stay
 /// connected for ever.
-fn keep_alive(socket: &TcpStream) -> rustix::io::Result<()> {
+fn enable_keepalive(socket: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, Duration::from_secs(15))?;
     sockopt::set_tcp_keepintvl(socket, Duration::from_secs(5))?;
@@ -80,58 +83,61 @@ fn keep_alive(socket: &TcpStream) -> rustix::io::Result<()> {
 /// Passes requests to the core until the client disconnects, sends invalid input or identifies
 /// itself as a peer.
 async fn read_requests<M>(
-    shared: &Shared<M>,
-    number: u64,
+    shared: &DriverState<M>,
+    connection_id: u64,
     outbox: &Outbox,
     socket: &mut (impl AsyncRead + Unpin),
-) -> End {
-    let mut decoder = Decoder::new(PAYLOAD_BYTES_MAX);
+) -> RequestLoopExit {
+    let mut decoder = FrameDecoder::new(PAYLOAD_BYTES_MAX);
     let mut is_first = true;
     loop {
-        let taken = match decoder.next_payload() {
-            Ok(Some(payload)) => take_request(payload),
+        let parsed = match decoder.next_payload() {
+            Ok(Some(payload)) => parse_request(payload),
             Ok(None) => {
-                let space = decoder.space();
+                let space = decoder.input_buffer();
                 space.reserve(READ_BYTES);
                 match socket.read_buf(space).await {
-                    Ok(0) | Err(_) => return End::Closed,
+                    Ok(0) | Err(_) => return RequestLoopExit::Closed,
                     Ok(_) => continue,
                 }
             }
-            Err(error) => Err(refuse_frame(error)),
+            Err(error) => Err(reject_frame(error)),
         };
-        outbox.opened();
-        match taken {
-            Ok(Request { body: RequestBody::Hello(greeting), .. }) if is_first => {
-                return End::Peer(greeting, decoder);
+        outbox.count_request();
+        match parsed {
+            Ok(RequestFrame { body: RequestBody::Hello(greeting), .. }) if is_first => {
+                return RequestLoopExit::Peer(greeting, decoder);
             }
-            Ok(Request { header, body, .. }) => {
-                let client = ClientRef { connection: number, request: header.id };
-                if shared.inbox.send(Inbound::Request { client, header, body }).await.is_err() {
-                    return End::Closed;
+            Ok(RequestFrame { header, body, .. }) => {
+                let client = ClientRef { connection: connection_id, request: header.id };
+                if shared.inbox.send(InboxItem::Request { client, header, body }).await.is_err() {
+                    return RequestLoopExit::Closed;
                 }
             }
-            Err(refusal) => {
-                outbox.reply(&shared.stamped_reply(refusal.id, refusal.outcome));
+            Err(rejection) => {
+                outbox.push_reply(&shared.stamped_reply(rejection.id, rejection.outcome));
                 outbox.wake();
-                if !refusal.goes_on {
-                    return End::Closed;
+                if !rejection.keep_connection {
+                    return RequestLoopExit::Closed;
                 }
             }
         }
         is_first = false;
-        outbox.room().await;
+        outbox.wait_for_capacity().await;
     }
 }
 
 /// Parses a request and checks its limits.
-fn take_request(payload: &[u8]) -> Result<Request, Refusal> {
-    let request: Request = serde_json::from_slice(payload).map_err(|error| {
-        let id = serde_json::from_slice(payload).map_or(0, |IdOnly { header }| header.id);
-        Refusal {
+fn parse_request(payload: &[u8]) -> Result<RequestFrame, RequestRejection> {
+    let request: RequestFrame = serde_json::from_slice(payload).map_err(|error| {
+        let id = serde_json::from_slice(payload).map_or(0, |RequestIdOnly { header }| header.id);
+        RequestRejection {
             id,
-            outcome: Outcome::failed("bad-request", link::shown(&error.to_string())),
-            goes_on: false,
+            outcome: ReplyBody::failed(
+                "bad-request",
+                link::escape_and_truncate(&error.to_string()),
+            ),
+            keep_connection: false,
         }
     })?;
     let id = request.header.id;
@@ -141,14 +147,18 @@ fn take_request(payload: &[u8]) -> Result<Request, Refusal> {
              {FORMAT_VERSION_READ_MAX}",
             request.v
         );
-        return Err(Refusal {
+        return Err(RequestRejection {
             id,
-            outcome: Outcome::failed("bad-request", message),
-            goes_on: false,
+            outcome: ReplyBody::failed("bad-request", message),
+            keep_connection: false,
         });
     }
     let too_large = |message| {
-        Err(Refusal { id, outcome: Outcome::failed("too-large", message), goes_on: true })
+        Err(RequestRejection {
+            id,
+            outcome: ReplyBody::failed("too-large", message),
+            keep_connection: true,
+        })
     };
     match &request.body {
         RequestBody::Put { .. }
@@ -184,18 +194,22 @@ fn take_request(payload: &[u8]) -> Result<Request, Refusal> {
     }
 }
 
-fn refuse_frame(error: FrameError) -> Refusal {
+fn reject_frame(error: FrameError) -> RequestRejection {
     let kind = if matches!(error, FrameError::TooLarge { .. }) {
         "frame-too-large"
     } else {
         "bad-request"
     };
-    Refusal { id: 0, outcome: Outcome::failed(kind, error.to_string()), goes_on: false }
+    RequestRejection {
+        id: 0,
+        outcome: ReplyBody::failed(kind, error.to_string()),
+        keep_connection: false,
+    }
 }
 
 /// The request ID alone, for replying to a request that otherwise fails to parse.
 #[derive(Deserialize)]
-struct IdOnly {
+struct RequestIdOnly {
     header: HeaderIdOnly,
 }
 
@@ -206,9 +220,9 @@ struct HeaderIdOnly {
 
 /// Responds to a peer's greeting and serves the peer link until it closes.
 async fn serve_link<M: PeerMessage>(
-    shared: &Rc<Shared<M>>,
-    greeting: &Greeting,
-    mut decoder: Decoder,
+    shared: &Rc<DriverState<M>>,
+    greeting: &PeerGreeting,
+    mut decoder: FrameDecoder,
     outbox: &Rc<Outbox>,
     socket: &mut (impl AsyncRead + Unpin),
 ) {
@@ -216,23 +230,23 @@ async fn serve_link<M: PeerMessage>(
         Ok(peer) => peer,
         Err(reason) => {
             tracing::warn!(reason, "rejected a connection from a peer");
-            outbox.reply(&shared.stamped_frame(PeerBody::Refused(reason.into())));
+            outbox.push_reply(&shared.stamped_frame(PeerBody::Refused(reason.into())));
             outbox.close();
             return std::future::pending().await;
         }
     };
     decoder.set_bound(PEER_PAYLOAD_BYTES_MAX);
-    let mut link = Link {
+    let mut link = PeerLink {
         shared: Rc::clone(shared),
         peer,
-        side: Side::Accepted,
+        side: LinkSide::Accepted,
         outbox: Rc::clone(outbox),
         incarnation: greeting.incarnation,
-        known: None,
+        registration: None,
     };
-    link.say(PeerBody::Welcome(shared.greeting.clone()));
+    link.send_control(PeerBody::Welcome(shared.greeting.clone()));
     let reason = match link.establish().await {
-        Ok(()) => link.read(socket, decoder).await,
+        Ok(()) => link.read_until_closed(socket, decoder).await,
         Err(reason) => reason,
     };
     tracing::debug!(peer = %greeting.node, reason, "the connection from a peer was closed");

@@ -3,16 +3,16 @@
 
 use rustix::time::{ClockId, Timespec, clock_gettime};
 
-use crate::core::Now;
+use crate::core::StepTime;
 
 /// Reads the monotonic clock and the wall clock.
-pub(super) fn now() -> Now {
-    Now { mono_ns: mono_ns(), wall_ns: nanoseconds(clock_gettime(ClockId::Realtime)) }
+pub(super) fn now() -> StepTime {
+    StepTime { mono_ns: mono_ns(), wall_ns: timespec_to_ns(clock_gettime(ClockId::Realtime)) }
 }
 
 /// Reads CLOCK_MONOTONIC, in nanoseconds.
 pub(super) fn mono_ns() -> u64 {
-    nanoseconds(clock_gettime(ClockId::Monotonic))
+    timespec_to_ns(clock_gettime(ClockId::Monotonic))
 }
 
 /// Returns the offset that a time namespace applies to this process's CLOCK_MONOTONIC, in ns; 0
@@ -34,9 +34,9 @@ fn parse_offset(text: &str) -> Option<i64> {
 
 /// Converts to nanoseconds. Negative seconds count as 0, so that a wall clock that was set back
 /// cannot wrap around.
-fn nanoseconds(time: Timespec) -> u64 {
-    let whole = u64::try_from(time.tv_sec).unwrap_or(0).saturating_mul(1_000_000_000);
-    whole.saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0))
+fn timespec_to_ns(time: Timespec) -> u64 {
+    let seconds_ns = u64::try_from(time.tv_sec).unwrap_or(0).saturating_mul(1_000_000_000);
+    seconds_ns.saturating_add(u64::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -9,28 +9,28 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use super::backoff::Backoff;
-use super::link::Link;
+use super::link::PeerLink;
 use super::outbox::Outbox;
-use super::shared::{Shared, Side};
-use crate::frame::{Decoder, PEER_PAYLOAD_BYTES_MAX};
+use super::shared::{DriverState, LinkSide};
+use crate::frame::{FrameDecoder, PEER_PAYLOAD_BYTES_MAX};
 use crate::members::NodeIndex;
-use crate::message::{FORMAT_VERSION, PeerMessage, Request, RequestBody, RequestHeader};
+use crate::message::{FORMAT_VERSION, PeerMessage, RequestBody, RequestFrame, RequestFrameHeader};
 
 /// Connect timeout. The kernel retransmits a lost SYN only after a second, so waiting longer would
 /// not help.
-const CONNECT_TIME_MAX: Duration = Duration::from_millis(500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Connects to `peer`, and reconnects whenever the link closes. Never returns.
 pub(super) async fn keep_connected<M: PeerMessage>(
-    shared: Rc<Shared<M>>,
+    shared: Rc<DriverState<M>>,
     peer: NodeIndex,
     address: SocketAddr,
     mut backoff: Backoff,
 ) {
     let mut last_reason = String::new();
     loop {
-        let (reason, was_up) = match timeout(CONNECT_TIME_MAX, TcpStream::connect(address)).await {
-            Ok(Ok(socket)) => serve(&shared, peer, socket).await,
+        let (reason, was_up) = match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(socket)) => serve_dialled_link(&shared, peer, socket).await,
             Ok(Err(error)) => (error.to_string(), false),
             Err(_) => ("the connection attempt timed out".to_owned(), false),
         };
@@ -47,8 +47,8 @@ pub(super) async fn keep_connected<M: PeerMessage>(
 
 /// Sends the greeting and serves the link until it closes. Returns the reason for closing and
 /// whether the link was ever established.
-async fn serve<M: PeerMessage>(
-    shared: &Rc<Shared<M>>,
+async fn serve_dialled_link<M: PeerMessage>(
+    shared: &Rc<DriverState<M>>,
     peer: NodeIndex,
     mut socket: TcpStream,
 ) -> (String, bool) {
@@ -57,24 +57,24 @@ async fn serve<M: PeerMessage>(
     let _ = socket.set_zero_linger();
     let outbox = Rc::new(Outbox::default());
     let lamport = Some(shared.lamport.borrow_mut().tick());
-    let header = RequestHeader { lamport, ..RequestHeader::default() };
-    outbox.push(&Request {
+    let header = RequestFrameHeader { lamport, ..RequestFrameHeader::default() };
+    outbox.push(&RequestFrame {
         v: FORMAT_VERSION,
         header,
         body: RequestBody::Hello(shared.greeting.clone()),
     });
-    let mut link = Link {
+    let mut link = PeerLink {
         shared: Rc::clone(shared),
         peer,
-        side: Side::Dialled,
+        side: LinkSide::Dialled,
         outbox: Rc::clone(&outbox),
         incarnation: 0,
-        known: None,
+        registration: None,
     };
     let (from_peer, to_peer) = socket.split();
     let reason = tokio::select! {
-        reason = link.read(from_peer, Decoder::new(PEER_PAYLOAD_BYTES_MAX)) => reason,
+        reason = link.read_until_closed(from_peer, FrameDecoder::new(PEER_PAYLOAD_BYTES_MAX)) => reason,
         outcome = outbox.write_to(to_peer) => outcome.err().map_or_else(String::new, |error| error.to_string()),
     };
-    (reason, link.known.is_some())
+    (reason, link.registration.is_some())
 }

@@ -15,28 +15,28 @@ use std::path::Path;
 
 /// The node's connection to the trace gate.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct TraceGateConnection {
     stream: UnixStream,
 }
 
-impl Gate {
+impl TraceGateConnection {
     /// Connects to the socket at `path`.
     ///
     /// # Errors
     /// If the socket cannot be connected.
-    pub(super) fn connect(path: &Path) -> io::Result<Gate> {
-        Ok(Gate { stream: UnixStream::connect(path)? })
+    pub(super) fn connect(path: &Path) -> io::Result<TraceGateConnection> {
+        Ok(TraceGateConnection { stream: UnixStream::connect(path)? })
     }
 
     /// Sends trace lines and blocks until the gate responds. Returns false if the gate has
     /// disconnected.
-    pub(super) fn pass(&mut self, lines: &[u8]) -> bool {
+    pub(super) fn send_and_wait(&mut self, lines: &[u8]) -> bool {
         let Ok(length) = u32::try_from(lines.len()) else { return true };
-        let told = self
+        let written = self
             .stream
             .write_all(&length.to_be_bytes())
             .and_then(|()| self.stream.write_all(lines));
-        told.and_then(|()| self.stream.read_exact(&mut [0])).is_ok()
+        written.and_then(|()| self.stream.read_exact(&mut [0])).is_ok()
     }
 }
 
@@ -48,25 +48,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_waits_for_its_answer_and_a_gate_that_is_gone_keeps_nobody() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("gate");
+    fn a_batch_blocks_until_the_gate_responds_or_disconnects() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("gate");
         let listener = UnixListener::bind(&path).unwrap();
-        let mut gate = Gate::connect(&path).unwrap();
-        let (mut judge, _) = listener.accept().unwrap();
-        let (passed, heard) = channel();
+        let mut gate = TraceGateConnection::connect(&path).unwrap();
+        let (mut server, _) = listener.accept().unwrap();
+        let (passed, results) = channel();
         let node = std::thread::spawn(move || {
-            passed.send(gate.pass(b"one\ntwo\n")).unwrap();
-            passed.send(gate.pass(b"three\n")).unwrap();
+            passed.send(gate.send_and_wait(b"one\ntwo\n")).unwrap();
+            passed.send(gate.send_and_wait(b"three\n")).unwrap();
         });
         let mut batch = [0; 12];
-        judge.read_exact(&mut batch).unwrap();
+        server.read_exact(&mut batch).unwrap();
         assert_eq!(&batch, b"\0\0\0\x08one\ntwo\n");
-        assert_eq!(heard.try_recv(), Err(TryRecvError::Empty), "it was not answered");
-        judge.write_all(&[1]).unwrap();
-        assert_eq!(heard.recv(), Ok(true));
-        drop((judge, listener));
-        assert_eq!(heard.recv(), Ok(false));
+        assert_eq!(results.try_recv(), Err(TryRecvError::Empty), "it was not answered");
+        server.write_all(&[1]).unwrap();
+        assert_eq!(results.recv(), Ok(true));
+        drop((server, listener));
+        assert_eq!(results.recv(), Ok(false));
         node.join().unwrap();
     }
 }

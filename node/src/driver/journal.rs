@@ -10,35 +10,35 @@ use std::time::Instant;
 use tokio::sync::mpsc;
 
 use crate::error::NodeError;
-use crate::wal::{Batch, FileStorage, Wal};
+use crate::wal::{FileStorage, Wal, WalBatch};
 
 /// Size of the pending batch above which the node accepts no work until the disk catches up. One
 /// turn can still add 64 frame-sized records, which stays far below the log reader's limit
 /// ([`crate::wal::PAYLOAD_BYTES_MAX`]).
-const COLLECTED_BYTES_MAX: usize = 8 << 20;
+const PENDING_BYTES_MAX: usize = 8 << 20;
 
 /// One job for the log thread: an optional replacement of the whole log, followed by a batch.
 #[derive(Debug, Default)]
-struct Work {
-    content: Option<Vec<Vec<u8>>>,
-    batch: Batch,
+struct CommitJob {
+    replacement: Option<Vec<Vec<u8>>>,
+    batch: WalBatch,
     /// Number of records outside `batch` that this job makes durable: those superseded by
     /// `replacement`, plus one for each replacement itself.
-    covered: u64,
+    n_superseded: u64,
 }
 
-impl Work {
+impl CommitJob {
     fn is_empty(&self) -> bool {
-        self.content.is_none() && self.batch.is_empty()
+        self.replacement.is_none() && self.batch.is_empty()
     }
 }
 
 /// The log thread's report on a finished job.
 #[derive(Debug)]
-struct Done {
-    work: Work,
+struct CommitReport {
+    job: CommitJob,
     outcome: std::io::Result<()>,
-    took_us: u64,
+    duration_us: u64,
 }
 
 /// The count and durations of the log's fsyncs.
@@ -51,31 +51,31 @@ pub(super) struct FsyncTimes {
 
 /// The async runtime's handle to the write-ahead log thread.
 #[derive(Debug)]
-pub(super) struct Journal {
-    collecting: Work,
+pub(super) struct WalWriter {
+    collecting: CommitJob,
     /// The second job buffer; `None` while the log thread has it.
-    idle: Option<Work>,
-    to_disk: SyncSender<Work>,
-    from_disk: mpsc::Receiver<Done>,
+    idle: Option<CommitJob>,
+    to_disk: SyncSender<CommitJob>,
+    from_disk: mpsc::Receiver<CommitReport>,
     durable: u64,
     times: FsyncTimes,
 }
 
-impl Journal {
+impl WalWriter {
     /// Starts the log thread, which exits when this handle is dropped. The thread is never joined,
     /// because an fsync can hang and the node must stop promptly on request.
-    pub(super) fn start(wal: Wal<FileStorage>) -> Result<Journal, NodeError> {
-        let (to_disk, works) = sync_channel(1);
+    pub(super) fn start(wal: Wal<FileStorage>) -> Result<WalWriter, NodeError> {
+        let (to_disk, jobs) = sync_channel(1);
         let (reports, from_disk) = mpsc::channel(1);
         thread::Builder::new()
             .name("log".to_owned())
-            .spawn(move || commit_all(wal, &works, &reports))
+            .spawn(move || run_log_thread(wal, &jobs, &reports))
             .map_err(|source| NodeError::System {
                 action: "start the write-ahead log thread",
                 source,
             })?;
-        let (collecting, idle) = (Work::default(), Some(Work::default()));
-        Ok(Journal {
+        let (collecting, idle) = (CommitJob::default(), Some(CommitJob::default()));
+        Ok(WalWriter {
             collecting,
             idle,
             to_disk,
@@ -92,9 +92,9 @@ impl Journal {
 
     /// Replaces the whole log with `records`, which must cover all records appended so far.
     pub(super) fn replace(&mut self, records: Vec<Vec<u8>>) {
-        self.collecting.covered += u64::from(self.collecting.batch.records()) + 1;
+        self.collecting.n_superseded += u64::from(self.collecting.batch.records()) + 1;
         self.collecting.batch.clear();
-        self.collecting.content = Some(records);
+        self.collecting.replacement = Some(records);
     }
 
     /// Submits the pending batch to the log thread, unless the previous batch is still in progress.
@@ -103,13 +103,13 @@ impl Journal {
             return Ok(());
         }
         let Some(empty) = self.idle.take() else { return Ok(()) };
-        let work = std::mem::replace(&mut self.collecting, empty);
-        self.to_disk.send(work).map_err(|_| ended())
+        let job = std::mem::replace(&mut self.collecting, empty);
+        self.to_disk.send(job).map_err(|_| log_thread_exited_error())
     }
 
     /// Returns whether the pending batch is so large that the node must stop accepting work.
     pub(super) fn is_full(&self) -> bool {
-        self.collecting.batch.byte_count() > COLLECTED_BYTES_MAX
+        self.collecting.batch.byte_count() > PENDING_BYTES_MAX
     }
 
     /// Waits for the batch in progress, and returns the number of this incarnation's records that
@@ -117,39 +117,46 @@ impl Journal {
     ///
     /// # Errors
     /// [`NodeError::LogFailed`], after which the node must exit.
-    pub(super) async fn committed(&mut self) -> Result<u64, NodeError> {
-        let Done { mut work, outcome, took_us } = self.from_disk.recv().await.ok_or_else(ended)?;
+    pub(super) async fn wait_for_commit(&mut self) -> Result<u64, NodeError> {
+        let CommitReport { mut job, outcome, duration_us: took_us } =
+            self.from_disk.recv().await.ok_or_else(log_thread_exited_error)?;
         outcome.map_err(NodeError::LogFailed)?;
-        self.durable += u64::from(work.batch.records()) + work.covered;
+        self.durable += u64::from(job.batch.records()) + job.n_superseded;
         self.times.count += 1;
         self.times.last_us = took_us;
         self.times.slowest_us = self.times.slowest_us.max(took_us);
-        work.batch.clear();
-        work.content = None;
-        work.covered = 0;
-        self.idle = Some(work);
+        job.batch.clear();
+        job.replacement = None;
+        job.n_superseded = 0;
+        self.idle = Some(job);
         Ok(self.durable)
     }
 
-    pub(super) fn times(&self) -> FsyncTimes {
+    pub(super) fn fsync_times(&self) -> FsyncTimes {
         self.times
     }
 }
 
 /// Runs the log thread. After a failure it sends one report and exits.
-fn commit_all(mut wal: Wal<FileStorage>, works: &Receiver<Work>, reports: &mpsc::Sender<Done>) {
-    while let Ok(mut work) = works.recv() {
+fn run_log_thread(
+    mut wal: Wal<FileStorage>,
+    jobs: &Receiver<CommitJob>,
+    reports: &mpsc::Sender<CommitReport>,
+) {
+    while let Ok(mut job) = jobs.recv() {
         let started = Instant::now();
-        let replaced = work.content.as_deref().map_or(Ok(()), |records| wal.replace(records));
-        let outcome = replaced.and_then(|()| wal.commit(&mut work.batch));
+        let replaced = job.replacement.as_deref().map_or(Ok(()), |records| wal.replace(records));
+        let outcome = replaced.and_then(|()| wal.commit(&mut job.batch));
         let took_us = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         let has_failed = outcome.is_err();
-        if reports.blocking_send(Done { work, outcome, took_us }).is_err() || has_failed {
+        if reports.blocking_send(CommitReport { job, outcome, duration_us: took_us }).is_err()
+            || has_failed
+        {
             return;
         }
     }
 }
 
-fn ended() -> NodeError {
+fn log_thread_exited_error() -> NodeError {
     NodeError::LogFailed(std::io::Error::other("the write-ahead log thread exited"))
 }

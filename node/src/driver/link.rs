@@ -15,14 +15,14 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::outbox::Outbox;
 use super::schema;
-use super::shared::{Inbound, LinkGuard, Shared, Side};
-use crate::core::Stamp;
-use crate::frame::Decoder;
+use super::shared::{DriverState, InboxItem, LinkGuard, LinkSide};
+use crate::core::FrameStamp;
+use crate::frame::FrameDecoder;
 use crate::members::NodeIndex;
-use crate::message::{FORMAT_VERSION, Greeting, PeerBody, PeerFrame, PeerMessage};
+use crate::message::{FORMAT_VERSION, PeerBody, PeerFrame, PeerGreeting, PeerMessage};
 
 /// Interval between pings.
-const PING_EVERY: Duration = Duration::from_millis(150);
+const PING_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Number of silent ping intervals after which a link is considered dead. Four tolerates one lost
 /// segment, which TCP retransmits after 200 ms.
@@ -32,32 +32,32 @@ const SILENT_TICKS_MAX: u32 = 4;
 pub(super) const READ_BYTES: usize = 64 << 10;
 
 /// One node's end of a connection to a peer.
-pub(super) struct Link<M> {
-    pub(super) shared: Rc<Shared<M>>,
+pub(super) struct PeerLink<M> {
+    pub(super) shared: Rc<DriverState<M>>,
     pub(super) peer: NodeIndex,
-    pub(super) side: Side,
+    pub(super) side: LinkSide,
     pub(super) outbox: Rc<Outbox>,
     /// The peer's incarnation number; 0 until its greeting arrives.
     pub(super) incarnation: u64,
     /// Keeps the link registered for sending; `None` until the greeting is accepted.
-    pub(super) known: Option<LinkGuard<M>>,
+    pub(super) registration: Option<LinkGuard<M>>,
 }
 
-impl<M: PeerMessage> Link<M> {
+impl<M: PeerMessage> PeerLink<M> {
     /// Reads and handles frames until the link closes, and returns the reason.
-    pub(super) async fn read(
+    pub(super) async fn read_until_closed(
         &mut self,
         mut socket: impl AsyncRead + Unpin,
-        mut decoder: Decoder,
+        mut decoder: FrameDecoder,
     ) -> String {
-        let mut ticks = interval(PING_EVERY);
+        let mut ticks = interval(PING_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut silent_ticks = 0;
         loop {
-            if let Err(reason) = self.take_all(&mut decoder).await {
+            if let Err(reason) = self.handle_frames(&mut decoder).await {
                 return reason;
             }
-            let space = decoder.space();
+            let space = decoder.input_buffer();
             space.reserve(READ_BYTES);
             tokio::select! {
                 outcome = socket.read_buf(space) => match outcome {
@@ -70,8 +70,8 @@ impl<M: PeerMessage> Link<M> {
                     if silent_ticks > SILENT_TICKS_MAX {
                         return "the peer stopped responding".to_owned();
                     }
-                    if self.side == Side::Dialled {
-                        self.say(PeerBody::Ping {});
+                    if self.side == LinkSide::Dialled {
+                        self.send_control(PeerBody::Ping {});
                     }
                 }
             }
@@ -79,20 +79,20 @@ impl<M: PeerMessage> Link<M> {
     }
 
     /// Handles every complete frame in the decoder.
-    async fn take_all(&mut self, decoder: &mut Decoder) -> Result<(), String> {
+    async fn handle_frames(&mut self, decoder: &mut FrameDecoder) -> Result<(), String> {
         loop {
             let frame = match decoder.next_payload() {
                 Ok(None) => return Ok(()),
-                Ok(Some(payload)) => parse::<M>(payload)?,
+                Ok(Some(payload)) => parse_frame::<M>(payload)?,
                 Err(error) => return Err(error.to_string()),
             };
             let lamport = frame.header.lamport;
             match frame.body {
-                PeerBody::Message(message) if self.known.is_some() => {
+                PeerBody::Message(message) if self.registration.is_some() => {
                     // Blocks while the core's inbox is full; TCP flow control then slows the peer.
-                    let inbound = Inbound::Message {
+                    let inbound = InboxItem::Message {
                         from: self.peer,
-                        stamp: Stamp { incarnation: self.incarnation, lamport },
+                        stamp: FrameStamp { incarnation: self.incarnation, lamport },
                         message,
                     };
                     self.shared
@@ -102,12 +102,15 @@ impl<M: PeerMessage> Link<M> {
                         .map_err(|_| "the node is shutting down".to_owned())?;
                     continue;
                 }
-                PeerBody::Ping {} => self.say(PeerBody::Pong {}),
-                PeerBody::Welcome(greeting) if self.side == Side::Dialled => {
-                    self.welcomed(&greeting).await?
+                PeerBody::Ping {} => self.send_control(PeerBody::Pong {}),
+                PeerBody::Welcome(greeting) if self.side == LinkSide::Dialled => {
+                    self.on_welcome(&greeting).await?
                 }
                 PeerBody::Refused(reason) => {
-                    return Err(format!("the peer rejected the connection: {}", shown(&reason)));
+                    return Err(format!(
+                        "the peer rejected the connection: {}",
+                        escape_and_truncate(&reason)
+                    ));
                 }
                 PeerBody::Message(_)
                 | PeerBody::Welcome(_)
@@ -118,7 +121,7 @@ impl<M: PeerMessage> Link<M> {
         }
     }
 
-    async fn welcomed(&mut self, greeting: &Greeting) -> Result<(), String> {
+    async fn on_welcome(&mut self, greeting: &PeerGreeting) -> Result<(), String> {
         check_greeting(&self.shared, greeting, Some(self.peer))?;
         self.incarnation = greeting.incarnation;
         self.establish().await
@@ -126,16 +129,16 @@ impl<M: PeerMessage> Link<M> {
 
     /// Registers the link for sending messages and notifies the core.
     pub(super) async fn establish(&mut self) -> Result<(), String> {
-        self.known = Some(self.shared.add_link(self.peer, self.side, &self.outbox));
+        self.registration = Some(self.shared.register_link(self.peer, self.side, &self.outbox));
         self.shared
             .inbox
-            .send(Inbound::LinkUp { peer: self.peer })
+            .send(InboxItem::LinkUp { peer: self.peer })
             .await
             .map_err(|_| "the node is shutting down".to_owned())
     }
 
     /// Sends a control frame immediately; it must not depend on any event of the core.
-    pub(super) fn say(&self, body: PeerBody<M>) {
+    pub(super) fn send_control(&self, body: PeerBody<M>) {
         self.outbox.push(&self.shared.stamped_frame(body));
         self.outbox.wake();
     }
@@ -143,16 +146,17 @@ impl<M: PeerMessage> Link<M> {
 
 /// Checks that a greeting comes from a compatible cluster member, and returns its index.
 pub(super) fn check_greeting<M>(
-    shared: &Shared<M>,
-    greeting: &Greeting,
+    shared: &DriverState<M>,
+    greeting: &PeerGreeting,
     expected: Option<NodeIndex>,
 ) -> Result<NodeIndex, String> {
-    let stranger = || format!("`{}` is not a peer in this cluster", shown(&greeting.node));
+    let not_a_peer =
+        || format!("`{}` is not a peer in this cluster", escape_and_truncate(&greeting.node));
     let peer = shared
         .members
         .index(&greeting.node)
         .filter(|_| greeting.node != shared.greeting.node)
-        .ok_or_else(stranger)?;
+        .ok_or_else(not_a_peer)?;
     if expected.is_some_and(|expected| expected != peer) {
         return Err(format!(
             "expected a different member at this address, but `{}` responded",
@@ -170,18 +174,18 @@ pub(super) fn check_greeting<M>(
 
 /// Parses a peer frame. An unparsable frame is skipped if its format version is newer, and is an
 /// error otherwise.
-fn parse<M: PeerMessage>(payload: &[u8]) -> Result<PeerFrame<M>, String> {
-    schema::read(payload).or_else(|error| {
+fn parse_frame<M: PeerMessage>(payload: &[u8]) -> Result<PeerFrame<M>, String> {
+    schema::decode_frame(payload).or_else(|error| {
         match serde_json::from_slice::<PeerFrame<IgnoredAny>>(payload) {
             Ok(newer) if newer.v > FORMAT_VERSION => {
                 Ok(PeerFrame { v: newer.v, header: newer.header, body: PeerBody::Other {} })
             }
-            _ => Err(format!("cannot decode a frame: {}", shown(&error.to_string()))),
+            _ => Err(format!("cannot decode a frame: {}", escape_and_truncate(&error.to_string()))),
         }
     })
 }
 
 /// Escapes and truncates untrusted text for a log or error message.
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn escape_and_truncate(text: &str) -> String {
     text.escape_debug().take(200).collect()
 }

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::client;
-use super::shared::Shared;
+use super::shared::DriverState;
 use crate::message::PeerMessage;
 
 /// Maximum number of open connections, each of which buffers at most one partial frame. Further
@@ -20,12 +20,15 @@ const CONNECTIONS_MAX: usize = 1024;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections and serves each in its own task. Never returns.
-pub(super) async fn serve<M: PeerMessage>(listener: TcpListener, shared: Rc<Shared<M>>) {
+pub(super) async fn accept_connections<M: PeerMessage>(
+    listener: TcpListener,
+    shared: Rc<DriverState<M>>,
+) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((socket, _)) => { connections.spawn_local(client::serve(Rc::clone(&shared), socket)); }
+                Ok((socket, _)) => { connections.spawn_local(client::serve_connection(Rc::clone(&shared), socket)); }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     sleep(ACCEPT_PAUSE).await;

@@ -11,11 +11,11 @@ mod backoff;
 mod client;
 mod clock;
 mod dialer;
+mod event_loop;
 mod gate;
 mod journal;
 mod link;
 mod listener;
-mod node;
 mod outbox;
 mod schema;
 mod shared;
@@ -31,23 +31,23 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
 
-use self::trace_file::Sink;
-use crate::bugs::Planted;
-use crate::core::Core;
+use self::trace_file::TraceSink;
+use crate::bugs::PlantedBug;
+use crate::core::StoreCore;
 use crate::disk;
 use crate::error::NodeError;
 use crate::incarnation;
-use crate::lamport::Lamport;
-use crate::members::{Members, NodeIndex};
-use crate::message::Greeting;
-use crate::trace::Tracer;
-use crate::wal::{self, FileStorage, Storage, Wal};
+use crate::lamport::LamportClock;
+use crate::members::{MemberTable, NodeIndex};
+use crate::message::PeerGreeting;
+use crate::trace::TraceLineWriter;
+use crate::wal::{self, FileStorage, Wal, WalStorage};
 
 /// The driver's settings. The core's parameters are configured separately.
 #[derive(Clone, Debug)]
 pub struct DriverConfig {
     /// All cluster members, including this node.
-    pub members: Members,
+    pub members: MemberTable,
     /// This node's index among the members.
     pub me: NodeIndex,
     /// The address on which the node accepts clients and peers.
@@ -61,14 +61,14 @@ pub struct DriverConfig {
     /// A Unix socket that receives every trace line. The node waits for its response before doing
     /// anything that depends on the line.
     pub gate: Option<PathBuf>,
-    /// Number of node starts in the whole cluster so far, including this one; see [`Lamport`].
+    /// Number of node starts in the whole cluster so far, including this one; see [`LamportClock`].
     pub start: Option<u64>,
     /// Seed for the reconnect delays; random if `None`.
     pub seed: Option<u64>,
     /// Checksum of the settings on which all nodes must agree.
     pub layout: u32,
     /// The enabled planted bug; the driver implements those that affect the log.
-    pub planted: Planted,
+    pub planted: PlantedBug,
 }
 
 /// Capacity of the core's inbox. When it is full, the readers block and TCP flow control stops the
@@ -80,27 +80,30 @@ const INBOX_MAX: usize = 256;
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start or its disk fails.
-pub fn run<C: Core>(config: &DriverConfig, make: impl FnOnce(u64) -> C) -> Result<(), NodeError> {
-    let _lock = lock_data(&config.data)?;
+pub fn run<C: StoreCore>(
+    config: &DriverConfig,
+    make_core: impl FnOnce(u64) -> C,
+) -> Result<(), NodeError> {
+    let _lock = lock_data_dir(&config.data)?;
     let wal_path = config.data.join(wal::FILE);
     let storage =
         FileStorage::open(&wal_path).map_err(|source| file_error("open", &wal_path, source))?;
-    let storage = storage.with(config.planted);
+    let storage = storage.with_planted_bugs(config.planted);
     let length = storage.length().map_err(|source| file_error("read", &wal_path, source))?;
     let incarnation = incarnation::begin(&config.data, length > 0)?;
-    let mut core = make(incarnation);
+    let mut core = make_core(incarnation);
     let (wal, recovered) = Wal::recover(storage, &wal_path, &mut |record| core.load(record))?;
     if recovered.bytes_cut > 0 {
         tracing::warn!(bytes = recovered.bytes_cut, "truncated a torn batch at the end of the log");
     }
-    let trace = Sink::open(&config.trace, config.gate.as_deref())
+    let trace = TraceSink::open(&config.trace, config.gate.as_deref())
         .map_err(|source| file_error("open", &config.trace, source))?;
-    let tracer = Tracer::new(config.members.name(config.me).clone(), incarnation, trace);
+    let tracer = TraceLineWriter::new(config.members.name(config.me).clone(), incarnation, trace);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|source| NodeError::System { action: "start the async runtime", source })?;
-    let journal = journal::Journal::start(wal)?;
+    let journal = journal::WalWriter::start(wal)?;
     tracing::info!(
         incarnation,
         batches = recovered.batches,
@@ -112,12 +115,12 @@ pub fn run<C: Core>(config: &DriverConfig, make: impl FnOnce(u64) -> C) -> Resul
 
 /// Runs the listener, the dialers and the event loop. Their tasks are aborted when this function
 /// returns.
-async fn serve<C: Core>(
+async fn serve<C: StoreCore>(
     config: &DriverConfig,
     core: C,
     incarnation: u64,
-    tracer: Tracer<Sink>,
-    journal: journal::Journal,
+    tracer: TraceLineWriter<TraceSink>,
+    journal: journal::WalWriter,
 ) -> Result<(), NodeError> {
     let signal_error = |source| NodeError::System { action: "install signal handlers", source };
     let mut terminate = signal(SignalKind::terminate()).map_err(signal_error)?;
@@ -126,16 +129,16 @@ async fn serve<C: Core>(
         .await
         .map_err(|source| NodeError::Listen { address: config.listen, source })?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX_MAX);
-    let greeting = Greeting {
+    let greeting = PeerGreeting {
         node: config.members.name(config.me).clone(),
         incarnation,
         layout: config.layout,
     };
     // Without a cluster-wide start count, fall back to the node's own incarnation number.
-    let lamport = Lamport::of_start(config.start.unwrap_or(0).max(incarnation));
+    let lamport = LamportClock::from_start_count(config.start.unwrap_or(0).max(incarnation));
     let shared =
-        Rc::new(shared::Shared::new(config.members.clone(), greeting, lamport, inbox_sender));
-    let mut node = node::Node::new(core, Rc::clone(&shared), tracer, journal);
+        Rc::new(shared::DriverState::new(config.members.clone(), greeting, lamport, inbox_sender));
+    let mut node = event_loop::NodeEventLoop::new(core, Rc::clone(&shared), tracer, journal);
     node.start()?;
     let seed = config.seed.unwrap_or_else(backoff::seed_from_entropy);
     let mut dialers = JoinSet::new();
@@ -144,7 +147,7 @@ async fn serve<C: Core>(
             Rc::clone(&shared),
             *peer,
             *address,
-            backoff::Backoff::of_peer(seed, *peer),
+            backoff::Backoff::for_peer(seed, *peer),
         ));
     }
     tracing::info!(node = %shared.greeting.node, address = %config.listen, "serving");
@@ -153,7 +156,7 @@ async fn serve<C: Core>(
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
         outcome = node.run(inbox) => outcome,
-        () = listener::serve(listener, Rc::clone(&shared)) => Ok(()),
+        () = listener::accept_connections(listener, Rc::clone(&shared)) => Ok(()),
         // A dialer never returns, so it can end only by a panic, which is propagated.
         Some(Err(panic)) = dialers.join_next() => std::panic::resume_unwind(panic.into_panic()),
     }
@@ -161,11 +164,11 @@ async fn serve<C: Core>(
 
 /// Creates and locks the data directory. Two processes that shared it could assign the same version
 /// twice.
-fn lock_data(data: &Path) -> Result<File, NodeError> {
+fn lock_data_dir(data: &Path) -> Result<File, NodeError> {
     disk::create_directory(data).map_err(|source| file_error("create", data, source))?;
-    let folder = File::open(data).map_err(|source| file_error("open", data, source))?;
-    match rustix::fs::flock(&folder, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(folder),
+    let dir = File::open(data).map_err(|source| file_error("open", data, source))?;
+    match rustix::fs::flock(&dir, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(dir),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(NodeError::DataInUse { path: data.to_owned() }),
         Err(errno) => Err(file_error("lock", data, errno.into())),
     }

@@ -19,7 +19,7 @@ const PEER_BYTES_MAX: usize = 8 << 20;
 const OPEN_REQUESTS_MAX: usize = 256;
 
 /// A write buffer with more capacity than this is freed after use.
-const KEPT_BYTES_MAX: usize = 256 << 10;
+const RETAINED_CAPACITY_MAX: usize = 256 << 10;
 
 /// The send buffer of one connection, shared by the producers and the writer task on a single
 /// thread.
@@ -29,7 +29,7 @@ pub(super) struct Outbox {
     /// Number of replies in `buffer`.
     replies: Cell<usize>,
     /// Number of requests read whose replies have not been written to the socket yet.
-    open: Cell<usize>,
+    n_pending: Cell<usize>,
     is_closing: Cell<bool>,
     filled: Notify,
     drained: Notify,
@@ -43,14 +43,14 @@ impl Outbox {
         if buffer.len() > PEER_BYTES_MAX {
             return false;
         }
-        append(&mut buffer, message);
+        append_frame(&mut buffer, message);
         true
     }
 
     /// Queues the reply to a request counted by [`Outbox::count_request`]. Call [`Outbox::wake`] to
     /// send it.
-    pub(super) fn reply(&self, reply: &impl Serialize) {
-        append(&mut self.buffer.borrow_mut(), reply);
+    pub(super) fn push_reply(&self, reply: &impl Serialize) {
+        append_frame(&mut self.buffer.borrow_mut(), reply);
         self.replies.set(self.replies.get() + 1);
     }
 
@@ -60,15 +60,15 @@ impl Outbox {
     }
 
     /// Waits until the number of pending requests is below the limit.
-    pub(super) async fn room(&self) {
-        while self.open.get() >= OPEN_REQUESTS_MAX {
+    pub(super) async fn wait_for_capacity(&self) {
+        while self.n_pending.get() >= OPEN_REQUESTS_MAX {
             self.drained.notified().await;
         }
     }
 
     /// Counts a newly read request as pending.
-    pub(super) fn opened(&self) {
-        self.open.set(self.open.get() + 1);
+    pub(super) fn count_request(&self) {
+        self.n_pending.set(self.n_pending.get() + 1);
     }
 
     /// Marks the end of input: the writer exits once all pending requests are answered.
@@ -85,16 +85,16 @@ impl Outbox {
             std::mem::swap(&mut writing, &mut *self.buffer.borrow_mut());
             let replies = self.replies.take();
             if writing.is_empty() {
-                if self.is_closing.get() && self.open.get() == 0 {
+                if self.is_closing.get() && self.n_pending.get() == 0 {
                     return socket.shutdown().await;
                 }
                 self.filled.notified().await;
                 continue;
             }
             socket.write_all(&writing).await?;
-            self.open.set(self.open.get().saturating_sub(replies));
+            self.n_pending.set(self.n_pending.get().saturating_sub(replies));
             self.drained.notify_one();
-            if writing.capacity() > KEPT_BYTES_MAX {
+            if writing.capacity() > RETAINED_CAPACITY_MAX {
                 writing = Vec::new();
             }
             writing.clear();
@@ -102,7 +102,7 @@ impl Outbox {
     }
 }
 
-fn append(buffer: &mut Vec<u8>, message: &impl Serialize) {
+fn append_frame(buffer: &mut Vec<u8>, message: &impl Serialize) {
     frame::encode(buffer, |buffer| serde_json::to_writer(buffer, message))
         .expect("plain data and a Vec takes every write");
 }

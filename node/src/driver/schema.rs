@@ -14,27 +14,30 @@ use serde_json::Value;
 use crate::bugs::COMPILED;
 
 /// Whether this node imitates the later version's schema.
-static IS_NEXT: LazyLock<bool> =
+static USES_NEXT_SCHEMA: LazyLock<bool> =
     LazyLock::new(|| COMPILED && std::env::var_os("SQUALL_NEXT_SCHEMA").is_some());
 
 /// The current and the later name of a write's value field.
-const NAMES: [&str; 2] = ["value", "text"];
+const VALUE_FIELD_NAMES: [&str; 2] = ["value", "text"];
 
 /// Converts a frame to the later schema; `None` if the frame should be sent unchanged.
-pub(super) fn written(frame: &impl Serialize) -> Option<Value> {
-    IS_NEXT.then(|| serde_json::to_value(frame).ok()).flatten().map(|frame| renamed(frame, NAMES))
+pub(super) fn to_next_schema(frame: &impl Serialize) -> Option<Value> {
+    USES_NEXT_SCHEMA
+        .then(|| serde_json::to_value(frame).ok())
+        .flatten()
+        .map(|frame| rename_write_field(frame, VALUE_FIELD_NAMES))
 }
 
 /// Decodes a frame, accepting the later schema too if this node uses it.
-pub(super) fn read<F: DeserializeOwned>(payload: &[u8]) -> serde_json::Result<F> {
-    if !*IS_NEXT {
+pub(super) fn decode_frame<F: DeserializeOwned>(payload: &[u8]) -> serde_json::Result<F> {
+    if !*USES_NEXT_SCHEMA {
         return serde_json::from_slice(payload);
     }
-    let [old, new] = NAMES;
-    serde_json::from_value(renamed(serde_json::from_slice(payload)?, [new, old]))
+    let [old, new] = VALUE_FIELD_NAMES;
+    serde_json::from_value(rename_write_field(serde_json::from_slice(payload)?, [new, old]))
 }
 
-fn renamed(mut frame: Value, [from, to]: [&str; 2]) -> Value {
+fn rename_write_field(mut frame: Value, [from, to]: [&str; 2]) -> Value {
     let write = frame.pointer_mut("/body/message/write").and_then(Value::as_object_mut);
     if let Some(write) = write
         && let Some(value) = write.remove(from)
@@ -61,9 +64,12 @@ mod tests {
             siblings: Vec::new(),
         };
         let frame = PeerFrame::new(3, PeerBody::Message(message.clone()));
-        let written = renamed(serde_json::to_value(&frame).unwrap(), NAMES);
-        let by_new: PeerFrame<QuorumMessage> =
-            serde_json::from_value(renamed(written.clone(), [NAMES[1], NAMES[0]])).unwrap();
+        let written = rename_write_field(serde_json::to_value(&frame).unwrap(), VALUE_FIELD_NAMES);
+        let by_new: PeerFrame<QuorumMessage> = serde_json::from_value(rename_write_field(
+            written.clone(),
+            [VALUE_FIELD_NAMES[1], VALUE_FIELD_NAMES[0]],
+        ))
+        .unwrap();
         assert_eq!(by_new, frame);
         let by_old: PeerFrame<QuorumMessage> = serde_json::from_value(written).unwrap();
         let PeerBody::Message(QuorumMessage::Write { value, .. }) = by_old.body else {

@@ -8,25 +8,27 @@ use std::rc::Rc;
 use tokio::sync::mpsc;
 
 use super::outbox::Outbox;
-use crate::core::{ClientRef, Stamp};
-use crate::lamport::Lamport;
-use crate::members::{Members, NodeIndex};
-use crate::message::{Greeting, Outcome, PeerBody, PeerFrame, Reply, RequestBody, RequestHeader};
+use crate::core::{ClientRef, FrameStamp};
+use crate::lamport::LamportClock;
+use crate::members::{MemberTable, NodeIndex};
+use crate::message::{
+    PeerBody, PeerFrame, PeerGreeting, ReplyBody, ReplyFrame, RequestBody, RequestFrameHeader,
+};
 
 /// An item in the core's inbox.
 #[derive(Debug)]
-pub(super) enum Inbound<M> {
+pub(super) enum InboxItem<M> {
     /// A client's request.
-    Request { client: ClientRef, header: RequestHeader, body: RequestBody },
+    Request { client: ClientRef, header: RequestFrameHeader, body: RequestBody },
     /// A peer's message.
-    Message { from: NodeIndex, stamp: Stamp, message: M },
+    Message { from: NodeIndex, stamp: FrameStamp, message: M },
     /// A peer link was established.
     LinkUp { peer: NodeIndex },
 }
 
 /// Which node initiated a peer link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum LinkSide {
     /// This node dialled, so it sends the pings.
     Dialled,
     /// The peer dialled.
@@ -36,64 +38,72 @@ pub(super) enum Side {
 /// The two links to a peer. Both nodes dial, and a message can use either link, so one working link
 /// is enough.
 #[derive(Debug, Default)]
-struct Links {
+struct PeerOutboxes {
     dialled: Option<Rc<Outbox>>,
     accepted: Option<Rc<Outbox>>,
 }
 
-impl Links {
-    fn slot(&mut self, side: Side) -> &mut Option<Rc<Outbox>> {
+impl PeerOutboxes {
+    fn slot(&mut self, side: LinkSide) -> &mut Option<Rc<Outbox>> {
         match side {
-            Side::Dialled => &mut self.dialled,
-            Side::Accepted => &mut self.accepted,
+            LinkSide::Dialled => &mut self.dialled,
+            LinkSide::Accepted => &mut self.accepted,
         }
     }
 }
 
 /// The state shared by the event loop and the connection tasks.
 #[derive(Debug)]
-pub(super) struct Shared<M> {
-    pub(super) members: Members,
+pub(super) struct DriverState<M> {
+    pub(super) members: MemberTable,
     /// The greeting that this node sends to its peers.
-    pub(super) greeting: Greeting,
-    pub(super) lamport: RefCell<Lamport>,
-    pub(super) inbox: mpsc::Sender<Inbound<M>>,
+    pub(super) greeting: PeerGreeting,
+    pub(super) lamport: RefCell<LamportClock>,
+    pub(super) inbox: mpsc::Sender<InboxItem<M>>,
     clients: RefCell<BTreeMap<u64, Rc<Outbox>>>,
-    links: RefCell<BTreeMap<NodeIndex, Links>>,
+    links: RefCell<BTreeMap<NodeIndex, PeerOutboxes>>,
     last_connection: Cell<u64>,
 }
 
-impl<M> Shared<M> {
+impl<M> DriverState<M> {
     pub(super) fn new(
-        members: Members,
-        greeting: Greeting,
-        lamport: Lamport,
-        inbox: mpsc::Sender<Inbound<M>>,
-    ) -> Shared<M> {
+        members: MemberTable,
+        greeting: PeerGreeting,
+        lamport: LamportClock,
+        inbox: mpsc::Sender<InboxItem<M>>,
+    ) -> DriverState<M> {
         let lamport = RefCell::new(lamport);
         let (clients, links) = (RefCell::default(), RefCell::default());
-        Shared { members, greeting, lamport, inbox, clients, links, last_connection: Cell::new(0) }
+        DriverState {
+            members,
+            greeting,
+            lamport,
+            inbox,
+            clients,
+            links,
+            last_connection: Cell::new(0),
+        }
     }
 
     /// Registers a client under a new connection ID until the guard is dropped.
-    pub(super) fn add_client(self: &Rc<Self>, outbox: &Rc<Outbox>) -> ClientGuard<M> {
-        let number = self.last_connection.get() + 1;
-        self.last_connection.set(number);
-        self.clients.borrow_mut().insert(number, Rc::clone(outbox));
-        ClientGuard { shared: Rc::clone(self), number }
+    pub(super) fn register_client(self: &Rc<Self>, outbox: &Rc<Outbox>) -> ClientGuard<M> {
+        let connection_id = self.last_connection.get() + 1;
+        self.last_connection.set(connection_id);
+        self.clients.borrow_mut().insert(connection_id, Rc::clone(outbox));
+        ClientGuard { shared: Rc::clone(self), connection_id }
     }
 
     /// Returns the outbox of a client, if it is still connected.
-    pub(super) fn client(&self, number: u64) -> Option<Rc<Outbox>> {
-        self.clients.borrow().get(&number).cloned()
+    pub(super) fn client_outbox(&self, connection_id: u64) -> Option<Rc<Outbox>> {
+        self.clients.borrow().get(&connection_id).cloned()
     }
 
     /// Registers a peer link until the guard is dropped. It replaces an older link of the same
     /// side.
-    pub(super) fn add_link(
+    pub(super) fn register_link(
         self: &Rc<Self>,
         peer: NodeIndex,
-        side: Side,
+        side: LinkSide,
         outbox: &Rc<Outbox>,
     ) -> LinkGuard<M> {
         *self.links.borrow_mut().entry(peer).or_default().slot(side) = Some(Rc::clone(outbox));
@@ -101,9 +111,9 @@ impl<M> Shared<M> {
     }
 
     /// Returns an outbox for `peer`, preferring the link that this node dialled.
-    pub(super) fn link(&self, peer: NodeIndex) -> Option<Rc<Outbox>> {
+    pub(super) fn peer_outbox(&self, peer: NodeIndex) -> Option<Rc<Outbox>> {
         let links = self.links.borrow();
-        let Links { dialled, accepted } = links.get(&peer)?;
+        let PeerOutboxes { dialled, accepted } = links.get(&peer)?;
         dialled.as_ref().or(accepted.as_ref()).cloned()
     }
 
@@ -117,8 +127,8 @@ impl<M> Shared<M> {
     }
 
     /// Builds a reply with the next Lamport timestamp.
-    pub(super) fn stamped_reply(&self, id: u64, outcome: Outcome) -> Reply {
-        Reply::new(id, self.lamport.borrow_mut().tick(), self.greeting.node.clone(), outcome)
+    pub(super) fn stamped_reply(&self, id: u64, outcome: ReplyBody) -> ReplyFrame {
+        ReplyFrame::new(id, self.lamport.borrow_mut().tick(), self.greeting.node.clone(), outcome)
     }
 
     /// Builds a peer frame with the next Lamport timestamp.
@@ -130,22 +140,22 @@ impl<M> Shared<M> {
 /// Unregisters a client connection when dropped.
 #[derive(Debug)]
 pub(super) struct ClientGuard<M> {
-    shared: Rc<Shared<M>>,
-    pub(super) number: u64,
+    shared: Rc<DriverState<M>>,
+    pub(super) connection_id: u64,
 }
 
 impl<M> Drop for ClientGuard<M> {
     fn drop(&mut self) {
-        self.shared.clients.borrow_mut().remove(&self.number);
+        self.shared.clients.borrow_mut().remove(&self.connection_id);
     }
 }
 
 /// Unregisters a peer link when dropped, unless a newer link has replaced it.
 #[derive(Debug)]
 pub(super) struct LinkGuard<M> {
-    shared: Rc<Shared<M>>,
+    shared: Rc<DriverState<M>>,
     peer: NodeIndex,
-    side: Side,
+    side: LinkSide,
     outbox: Rc<Outbox>,
 }
 

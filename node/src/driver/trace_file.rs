@@ -6,30 +6,33 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::gate::Gate;
+use super::gate::TraceGateConnection;
 
 /// Writes trace lines to the trace file and then to the gate, if there is one.
 #[derive(Debug)]
-pub(super) struct Sink {
+pub(super) struct TraceSink {
     file: File,
-    gate: Option<Gate>,
+    gate: Option<TraceGateConnection>,
 }
 
-impl Sink {
+impl TraceSink {
     /// Opens the trace file at `path`, and connects to the gate if one is given.
     ///
     /// # Errors
     /// If the file cannot be opened or the gate cannot be connected.
-    pub(super) fn open(path: &Path, gate: Option<&Path>) -> io::Result<Sink> {
-        Ok(Sink { file: open(path)?, gate: gate.map(Gate::connect).transpose()? })
+    pub(super) fn open(path: &Path, gate: Option<&Path>) -> io::Result<TraceSink> {
+        Ok(TraceSink {
+            file: open_trace_file(path)?,
+            gate: gate.map(TraceGateConnection::connect).transpose()?,
+        })
     }
 }
 
-impl Write for Sink {
+impl Write for TraceSink {
     /// Writes the file first, so that every line that the gate receives is already in the file.
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         self.file.write_all(lines)?;
-        if self.gate.as_mut().is_some_and(|gate| !gate.pass(lines)) {
+        if self.gate.as_mut().is_some_and(|gate| !gate.send_and_wait(lines)) {
             self.gate = None;
         }
         Ok(lines.len())
@@ -46,7 +49,7 @@ impl Write for Sink {
 ///
 /// # Errors
 /// If the file cannot be opened, read or truncated.
-fn open(path: &Path) -> io::Result<File> {
+fn open_trace_file(path: &Path) -> io::Result<File> {
     let file =
         OpenOptions::new().read(true).append(true).create(true).open(path).or_else(|error| {
             match error.kind() {
@@ -57,9 +60,9 @@ fn open(path: &Path) -> io::Result<File> {
         })?;
     let metadata = file.metadata()?;
     if metadata.is_file() {
-        let whole = end_of_last_line(&file, metadata.len())?;
-        if whole < metadata.len() {
-            file.set_len(whole)?;
+        let complete_len = end_of_last_line(&file, metadata.len())?;
+        if complete_len < metadata.len() {
+            file.set_len(complete_len)?;
         }
     }
     Ok(file)
@@ -73,8 +76,8 @@ fn end_of_last_line(file: &File, length: u64) -> io::Result<u64> {
         let start = end.saturating_sub(block.len() as u64);
         let part = &mut block[..usize::try_from(end - start).expect("a block is small")];
         file.read_exact_at(part, start)?;
-        if let Some(place) = part.iter().rposition(|byte| *byte == b'\n') {
-            return Ok(start + place as u64 + 1);
+        if let Some(index) = part.iter().rposition(|byte| *byte == b'\n') {
+            return Ok(start + index as u64 + 1);
         }
         end = start;
     }
@@ -85,20 +88,20 @@ fn end_of_last_line(file: &File, length: u64) -> io::Result<u64> {
 mod tests {
     use super::*;
 
-    fn check(before: &[u8], expected: &[u8]) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("trace");
+    fn assert_reopen_keeps(before: &[u8], expected: &[u8]) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("trace");
         std::fs::write(&path, before).unwrap();
-        open(&path).unwrap().write_all(b"next\n").unwrap();
+        open_trace_file(&path).unwrap().write_all(b"next\n").unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), [expected, b"next\n"].concat());
     }
 
     #[test]
     fn cuts_a_line_that_a_kill_left_unfinished() {
-        check(b"", b"");
-        check(b"one\ntwo\n", b"one\ntwo\n");
-        check(b"one\ntw", b"one\n");
-        check(b"tw", b"");
-        check(&[b"one\n".as_slice(), &[b'x'; 10_000]].concat(), b"one\n");
+        assert_reopen_keeps(b"", b"");
+        assert_reopen_keeps(b"one\ntwo\n", b"one\ntwo\n");
+        assert_reopen_keeps(b"one\ntw", b"one\n");
+        assert_reopen_keeps(b"tw", b"");
+        assert_reopen_keeps(&[b"one\n".as_slice(), &[b'x'; 10_000]].concat(), b"one\n");
     }
 }

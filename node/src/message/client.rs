@@ -7,26 +7,26 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Empty, FORMAT_VERSION, Part};
-use crate::members::Text;
-use crate::status::Status;
-use crate::vector::Vector;
-use crate::version::Version;
+use super::{EmptyBody, FORMAT_VERSION, TransactionPart};
+use crate::members::SharedStr;
+use crate::status::NodeStatusReport;
+use crate::vector::VersionVector;
+use crate::version::ValueVersion;
 
 /// A request frame from a client to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub struct RequestFrame {
     /// Format version of the sender.
     pub v: u32,
     /// Metadata common to all requests.
-    pub header: RequestHeader,
+    pub header: RequestFrameHeader,
     /// The requested operation.
     pub body: RequestBody,
 }
 
 /// The header of a request. Every field except `id` is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RequestHeader {
+pub struct RequestFrameHeader {
     /// Request ID, chosen by the client and echoed in the reply. Should be unique among a
     /// connection's pending requests.
     pub id: u64,
@@ -35,7 +35,7 @@ pub struct RequestHeader {
     pub lamport: Option<u64>,
     /// The client's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client: Option<Text>,
+    pub client: Option<SharedStr>,
     /// The client's sequence number for this operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
@@ -51,142 +51,143 @@ pub struct RequestHeader {
 
 /// The operation that a client requests. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case", try_from = "RequestMembers")]
+#[serde(rename_all = "snake_case", try_from = "RawRequestBody")]
 pub enum RequestBody {
     /// Read a key.
     Get {
         /// The key to read.
-        key: Text,
+        key: SharedStr,
     },
     /// Write a key.
     Put {
         /// The key to write.
-        key: Text,
+        key: SharedStr,
         /// The value to write.
-        value: Text,
+        value: SharedStr,
     },
     /// Compare-and-set: write a key if it holds the expected value.
     Cas {
         /// The key to compare and write.
-        key: Text,
+        key: SharedStr,
         /// The expected value; `None` means that the key must not exist.
-        expect: Option<Text>,
+        expect: Option<SharedStr>,
         /// The value to write if the comparison succeeds.
-        value: Text,
+        value: SharedStr,
     },
     /// Remove a key.
     Delete {
         /// The key to remove.
-        key: Text,
+        key: SharedStr,
     },
     /// Append text to a key's value.
     Append {
         /// The key to append to.
-        key: Text,
+        key: SharedStr,
         /// The text to append.
-        value: Text,
+        value: SharedStr,
     },
     /// Read and write several keys atomically. Raft store only.
     Transaction {
         /// The micro-operations, in execution order.
-        parts: Vec<Part>,
+        parts: Vec<TransactionPart>,
     },
     /// Open a session, in which retried commands take effect only once.
     Session {},
     /// Change the set of voting members.
     Change {
         /// Members to add as voters; they first catch up as learners.
-        add: Vec<Text>,
+        add: Vec<SharedStr>,
         /// Members to remove.
-        remove: Vec<Text>,
+        remove: Vec<SharedStr>,
     },
     /// Transfer leadership to another member.
     Transfer {
         /// The member that should become the leader.
-        to: Text,
+        to: SharedStr,
     },
     /// Query the node's status.
     Status {},
     /// Query which nodes store a key.
     Replicas {
         /// The key to look up.
-        key: Text,
+        key: SharedStr,
     },
     /// A peer's greeting, which turns the connection into a peer link.
-    Hello(super::Greeting),
+    Hello(super::PeerGreeting),
 }
 
 #[derive(Deserialize)]
-struct KeyOnly {
-    key: Text,
+struct KeyFields {
+    key: SharedStr,
 }
 
 #[derive(Deserialize)]
-struct KeyAndValue {
-    key: Text,
-    value: Text,
+struct KeyValueFields {
+    key: SharedStr,
+    value: SharedStr,
 }
 
 #[derive(Deserialize)]
-struct Swap {
-    key: Text,
+struct CasFields {
+    key: SharedStr,
     #[serde(default)]
-    expect: Option<Text>,
-    value: Text,
+    expect: Option<SharedStr>,
+    value: SharedStr,
 }
 
 #[derive(Deserialize)]
-struct Parts {
-    parts: Vec<Part>,
+struct TransactionFields {
+    parts: Vec<TransactionPart>,
 }
 
 #[derive(Deserialize)]
-struct Members {
+struct MembershipChangeFields {
     #[serde(default)]
-    add: Vec<Text>,
+    add: Vec<SharedStr>,
     #[serde(default)]
-    remove: Vec<Text>,
+    remove: Vec<SharedStr>,
 }
 
 #[derive(Deserialize)]
-struct To {
-    to: Text,
+struct TransferFields {
+    to: SharedStr,
 }
 
 /// A request body as parsed, before checking that exactly one known field is present.
 #[derive(Deserialize)]
-struct RequestMembers {
-    get: Option<KeyOnly>,
-    put: Option<KeyAndValue>,
-    cas: Option<Swap>,
-    delete: Option<KeyOnly>,
-    append: Option<KeyAndValue>,
-    transaction: Option<Parts>,
-    session: Option<Empty>,
-    change: Option<Members>,
-    transfer: Option<To>,
-    status: Option<Empty>,
-    replicas: Option<KeyOnly>,
-    hello: Option<super::Greeting>,
+struct RawRequestBody {
+    get: Option<KeyFields>,
+    put: Option<KeyValueFields>,
+    cas: Option<CasFields>,
+    delete: Option<KeyFields>,
+    append: Option<KeyValueFields>,
+    transaction: Option<TransactionFields>,
+    session: Option<EmptyBody>,
+    change: Option<MembershipChangeFields>,
+    transfer: Option<TransferFields>,
+    status: Option<EmptyBody>,
+    replicas: Option<KeyFields>,
+    hello: Option<super::PeerGreeting>,
 }
 
-impl TryFrom<RequestMembers> for RequestBody {
+impl TryFrom<RawRequestBody> for RequestBody {
     type Error = &'static str;
 
-    fn try_from(members: RequestMembers) -> Result<RequestBody, Self::Error> {
+    fn try_from(raw: RawRequestBody) -> Result<RequestBody, Self::Error> {
         let found = [
-            members.get.map(|body| RequestBody::Get { key: body.key }),
-            members.put.map(|body| RequestBody::Put { key: body.key, value: body.value }),
-            members.cas.map(|Swap { key, expect, value }| RequestBody::Cas { key, expect, value }),
-            members.delete.map(|body| RequestBody::Delete { key: body.key }),
-            members.append.map(|body| RequestBody::Append { key: body.key, value: body.value }),
-            members.transaction.map(|Parts { parts }| RequestBody::Transaction { parts }),
-            members.session.map(|Empty {}| RequestBody::Session {}),
-            members.change.map(|Members { add, remove }| RequestBody::Change { add, remove }),
-            members.transfer.map(|body| RequestBody::Transfer { to: body.to }),
-            members.status.map(|Empty {}| RequestBody::Status {}),
-            members.replicas.map(|body| RequestBody::Replicas { key: body.key }),
-            members.hello.map(RequestBody::Hello),
+            raw.get.map(|body| RequestBody::Get { key: body.key }),
+            raw.put.map(|body| RequestBody::Put { key: body.key, value: body.value }),
+            raw.cas.map(|CasFields { key, expect, value }| RequestBody::Cas { key, expect, value }),
+            raw.delete.map(|body| RequestBody::Delete { key: body.key }),
+            raw.append.map(|body| RequestBody::Append { key: body.key, value: body.value }),
+            raw.transaction.map(|TransactionFields { parts }| RequestBody::Transaction { parts }),
+            raw.session.map(|EmptyBody {}| RequestBody::Session {}),
+            raw.change
+                .map(|MembershipChangeFields { add, remove }| RequestBody::Change { add, remove }),
+            raw.transfer.map(|body| RequestBody::Transfer { to: body.to }),
+            raw.status.map(|EmptyBody {}| RequestBody::Status {}),
+            raw.replicas.map(|body| RequestBody::Replicas { key: body.key }),
+            raw.hello.map(RequestBody::Hello),
         ];
         let mut known = found.into_iter().flatten();
         match (known.next(), known.next()) {
@@ -202,63 +203,63 @@ impl TryFrom<RequestMembers> for RequestBody {
 
 /// A reply frame from a node to a client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Reply {
+pub struct ReplyFrame {
     /// Format version of the sender.
     pub v: u32,
     /// Metadata common to all replies.
-    pub header: ReplyHeader,
+    pub header: ReplyFrameHeader,
     /// The result of the request.
-    pub body: Outcome,
+    pub body: ReplyBody,
 }
 
-impl Reply {
+impl ReplyFrame {
     /// Creates the reply to request `id`, in the current format version.
-    pub fn new(id: u64, lamport: u64, node: Text, body: Outcome) -> Reply {
-        Reply { v: FORMAT_VERSION, header: ReplyHeader { id, lamport, node }, body }
+    pub fn new(id: u64, lamport: u64, node: SharedStr, body: ReplyBody) -> ReplyFrame {
+        ReplyFrame { v: FORMAT_VERSION, header: ReplyFrameHeader { id, lamport, node }, body }
     }
 }
 
 /// The header of a reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplyHeader {
+pub struct ReplyFrameHeader {
     /// ID of the request being answered; 0 if that ID could not be parsed.
     pub id: u64,
     /// The node's Lamport timestamp.
     pub lamport: u64,
     /// The node's name.
-    pub node: Text,
+    pub node: SharedStr,
 }
 
 /// The result of a request. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum ReplyBody {
     /// The result of a get; both fields are null for a key that was never written.
     Value {
         /// The key's value; null, with a version, if the key was deleted.
-        value: Option<Text>,
+        value: Option<SharedStr>,
         /// The version of that value.
-        version: Option<Version>,
+        version: Option<ValueVersion>,
     },
     /// The result of a get with version vectors: every value that has not been superseded.
     /// Concurrent puts yield more than one.
     Siblings {
         /// The values in version order; empty for a key that was never written.
-        values: Vec<SiblingSeen>,
+        values: Vec<SiblingValue>,
     },
     /// A put is durable on W replicas; in the Raft store a put, a delete or an append is committed.
     Stored {
         /// The version assigned to the value or deletion.
-        version: Version,
+        version: ValueVersion,
     },
     /// The result of a compare-and-set.
     Cas {
         /// Whether the key held the expected value and was updated.
         swapped: bool,
         /// The key's value before the operation.
-        seen: Option<Text>,
+        seen: Option<SharedStr>,
         /// The key's version after the operation; `None` if the key does not exist.
-        version: Option<Version>,
+        version: Option<ValueVersion>,
     },
     /// The result of a transaction.
     Transaction {
@@ -266,9 +267,9 @@ pub enum Outcome {
         committed: bool,
         /// The value read by each micro-operation; null for a missing key or a write. Empty if the
         /// transaction aborted.
-        seen: Vec<Option<Text>>,
+        seen: Vec<Option<SharedStr>>,
         /// The transaction's position in the order of all writes.
-        version: Version,
+        version: ValueVersion,
     },
     /// A session was opened.
     Session {
@@ -278,64 +279,64 @@ pub enum Outcome {
     /// A membership change was committed.
     Members {
         /// The voting members.
-        voters: Vec<Text>,
+        voters: Vec<SharedStr>,
         /// The non-voting members, which only receive the log.
-        learners: Vec<Text>,
+        learners: Vec<SharedStr>,
     },
     /// Leadership was transferred.
     Transferred {
         /// The new leader.
-        leader: Text,
+        leader: SharedStr,
     },
     /// The operation definitely did not take effect.
     Failed {
         /// Machine-readable error code: `no-quorum`, `bad-request`, `frame-too-large`, `too-large`,
         /// `overloaded`, `version-exhausted`; in the Raft store also `not-leader`, `transferring`,
         /// `change-refused`.
-        kind: Text,
+        kind: SharedStr,
         /// Human-readable error message.
-        message: Text,
+        message: SharedStr,
         /// With `not-leader`, the current leader, if this node knows it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        leader: Option<Text>,
+        leader: Option<SharedStr>,
     },
     /// The operation may have taken effect, or may do so later.
     Unknown {
         /// Machine-readable error code: `timeout`; in the Raft store also `leader-changed`,
         /// `session-expired`.
-        kind: Text,
+        kind: SharedStr,
         /// Human-readable error message.
-        message: Text,
+        message: SharedStr,
     },
     /// The home replicas of a key, in ring order.
     Replicas {
         /// Names of N nodes.
-        nodes: Vec<Text>,
+        nodes: Vec<SharedStr>,
     },
     /// The node's status report.
-    Status(Box<Status>),
+    Status(Box<NodeStatusReport>),
 }
 
 /// One of the concurrent values of a key, as returned to a client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SiblingSeen {
+pub struct SiblingValue {
     /// The value; null where the key was deleted.
-    pub value: Option<Text>,
+    pub value: Option<SharedStr>,
     /// The version of the value.
-    pub version: Version,
+    pub version: ValueVersion,
     /// The write's version vector, including the write itself; it determines which writes are
     /// superseded.
-    pub vector: Vector,
+    pub vector: VersionVector,
 }
 
-impl Outcome {
+impl ReplyBody {
     /// Creates a definite failure with the error code `kind`.
-    pub fn failed(kind: &str, message: impl AsRef<str>) -> Outcome {
-        Outcome::Failed { kind: kind.into(), message: message.as_ref().into(), leader: None }
+    pub fn failed(kind: &str, message: impl AsRef<str>) -> ReplyBody {
+        ReplyBody::Failed { kind: kind.into(), message: message.as_ref().into(), leader: None }
     }
 
     /// Creates a `not-leader` failure, which names the leader if it is known.
-    pub fn not_leader(leader: Option<Text>) -> Outcome {
+    pub fn not_leader(leader: Option<SharedStr>) -> ReplyBody {
         let message = match &leader {
             Some(leader) => format!("this node is not the leader; send the request to `{leader}`"),
             None => {
@@ -344,12 +345,12 @@ impl Outcome {
                     .to_owned()
             }
         };
-        Outcome::Failed { kind: "not-leader".into(), message: message.into(), leader }
+        ReplyBody::Failed { kind: "not-leader".into(), message: message.into(), leader }
     }
 
     /// Creates an indeterminate result with the error code `kind`.
-    pub fn unknown(kind: &str, message: impl AsRef<str>) -> Outcome {
-        Outcome::Unknown { kind: kind.into(), message: message.as_ref().into() }
+    pub fn unknown(kind: &str, message: impl AsRef<str>) -> ReplyBody {
+        ReplyBody::Unknown { kind: kind.into(), message: message.as_ref().into() }
     }
 }
 
@@ -357,7 +358,7 @@ impl Outcome {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Request, String> {
+    fn parse(text: &str) -> Result<RequestFrame, String> {
         serde_json::from_str(text).map_err(|error| error.to_string())
     }
 
@@ -366,7 +367,7 @@ mod tests {
         let text = r#"{"v":2,"new":1,"header":{"id":7,"trace":"x"},"body":{"get":{"key":"k","cache":false},"hint":[1]}}"#;
         let request = parse(text).unwrap();
         assert_eq!(request.body, RequestBody::Get { key: "k".into() });
-        assert_eq!(request.header, RequestHeader { id: 7, ..RequestHeader::default() });
+        assert_eq!(request.header, RequestFrameHeader { id: 7, ..RequestFrameHeader::default() });
     }
 
     #[test]

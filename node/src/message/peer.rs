@@ -7,8 +7,8 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Empty, FORMAT_VERSION};
-use crate::members::Text;
+use super::{EmptyBody, FORMAT_VERSION};
+use crate::members::SharedStr;
 
 /// The bounds on a core's message type: chiefly, that it can be sent as JSON.
 pub trait PeerMessage: Clone + std::fmt::Debug + Serialize + DeserializeOwned + 'static {}
@@ -17,9 +17,9 @@ impl<M: Clone + std::fmt::Debug + Serialize + DeserializeOwned + 'static> PeerMe
 
 /// The handshake message that identifies a node and its configuration to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Greeting {
+pub struct PeerGreeting {
     /// Name of the sender.
-    pub node: Text,
+    pub node: SharedStr,
     /// The sender's incarnation number.
     pub incarnation: u64,
     /// Checksum of the settings that all nodes must share (mode, members, ring, N). Nodes that
@@ -57,14 +57,14 @@ pub struct PeerHeader {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     rename_all = "snake_case",
-    from = "PeerMembers<M>",
+    from = "RawPeerBody<M>",
     bound(deserialize = "M: Deserialize<'de>")
 )]
 pub enum PeerBody<M> {
     /// Accepts a `hello`: the link is established.
-    Welcome(Greeting),
+    Welcome(PeerGreeting),
     /// Rejects a `hello`, with the reason.
-    Refused(Text),
+    Refused(SharedStr),
     /// A heartbeat request.
     Ping {},
     /// A heartbeat response.
@@ -77,20 +77,20 @@ pub enum PeerBody<M> {
 
 #[derive(Deserialize)]
 #[serde(bound = "M: Deserialize<'de>")]
-struct PeerMembers<M> {
-    welcome: Option<Greeting>,
-    refused: Option<Text>,
-    ping: Option<Empty>,
-    pong: Option<Empty>,
+struct RawPeerBody<M> {
+    welcome: Option<PeerGreeting>,
+    refused: Option<SharedStr>,
+    ping: Option<EmptyBody>,
+    pong: Option<EmptyBody>,
     message: Option<M>,
 }
 
-impl<M> From<PeerMembers<M>> for PeerBody<M> {
-    fn from(members: PeerMembers<M>) -> PeerBody<M> {
-        let PeerMembers { welcome, refused, ping, pong, message } = members;
+impl<M> From<RawPeerBody<M>> for PeerBody<M> {
+    fn from(raw: RawPeerBody<M>) -> PeerBody<M> {
+        let RawPeerBody { welcome, refused, ping, pong, message } = raw;
         (message.map(PeerBody::Message))
-            .or(ping.map(|Empty {}| PeerBody::Ping {}))
-            .or(pong.map(|Empty {}| PeerBody::Pong {}))
+            .or(ping.map(|EmptyBody {}| PeerBody::Ping {}))
+            .or(pong.map(|EmptyBody {}| PeerBody::Pong {}))
             .or(welcome.map(PeerBody::Welcome))
             .or(refused.map(PeerBody::Refused))
             .unwrap_or(PeerBody::Other {})

@@ -2,37 +2,37 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::Text;
+use crate::members::SharedStr;
 
 /// One micro-operation of a transaction. Encoded as an object with exactly one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
-pub enum Part {
+pub enum TransactionPart {
     /// Read a key.
     Get {
         /// The key to read.
-        key: Text,
+        key: SharedStr,
     },
     /// Write a key.
     Put {
         /// The key to write.
-        key: Text,
+        key: SharedStr,
         /// The value to write.
-        value: Text,
+        value: SharedStr,
     },
     /// Append text to a key's value.
     Append {
         /// The key to append to.
-        key: Text,
+        key: SharedStr,
         /// The text to append.
-        value: Text,
+        value: SharedStr,
     },
     /// Add to the key's integer value. The transaction aborts if the result would be negative or
     /// the value is not an integer.
     Add {
         /// The key to add to.
-        key: Text,
+        key: SharedStr,
         /// The amount to add; can be negative.
         amount: i64,
         /// The initial value to assume if the key does not exist.
@@ -41,19 +41,19 @@ pub enum Part {
     },
 }
 
-impl Part {
+impl TransactionPart {
     /// Returns the key that this micro-operation reads or writes.
-    pub fn key(&self) -> &Text {
+    pub fn key(&self) -> &SharedStr {
         match self {
-            Part::Get { key }
-            | Part::Put { key, .. }
-            | Part::Append { key, .. }
-            | Part::Add { key, .. } => key,
+            TransactionPart::Get { key }
+            | TransactionPart::Put { key, .. }
+            | TransactionPart::Append { key, .. }
+            | TransactionPart::Add { key, .. } => key,
         }
     }
 
     /// Returns whether this micro-operation is a read.
-    pub fn reads(&self) -> bool {
-        matches!(self, Part::Get { .. })
+    pub fn is_read(&self) -> bool {
+        matches!(self, TransactionPart::Get { .. })
     }
 }

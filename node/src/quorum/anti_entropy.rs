@@ -12,11 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use super::cell::Cell;
+use super::cell::SiblingSet;
 use super::message::QuorumMessage;
-use super::replica::Replica;
-use crate::members::{NodeIndex, Text};
-use crate::version::Version;
+use super::replica::LocalReplica;
+use crate::members::{NodeIndex, SharedStr};
+use crate::version::ValueVersion;
 
 /// Maximum number of keys scanned for one comparison.
 const KEYS_MAX: usize = 1024;
@@ -36,23 +36,23 @@ pub(super) struct AntiEntropy {
     /// Monotonic time at which the next comparison is due.
     next_ns: u64,
     peers: Vec<NodeIndex>,
-    turn: usize,
+    n_rounds: usize,
     /// For each peer, the key after which the next comparison starts.
-    cursors: BTreeMap<NodeIndex, Text>,
+    cursors: BTreeMap<NodeIndex, SharedStr>,
 }
 
 /// The keys on which two replicas differ.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Difference {
+pub(super) struct ReplicaDiff {
     /// Keys for which this node has a version that the peer lacks.
-    pub(super) send: Vec<Text>,
+    pub(super) send: Vec<SharedStr>,
     /// Keys for which the peer has a version that this node lacks.
-    pub(super) want: Vec<Text>,
+    pub(super) want: Vec<SharedStr>,
 }
 
 impl AntiEntropy {
     pub(super) fn new(interval_ns: u64, peers: Vec<NodeIndex>) -> AntiEntropy {
-        AntiEntropy { interval_ns, next_ns: 0, peers, turn: 0, cursors: BTreeMap::new() }
+        AntiEntropy { interval_ns, next_ns: 0, peers, n_rounds: 0, cursors: BTreeMap::new() }
     }
 
     /// Schedules the first comparison one interval after `mono_ns`.
@@ -66,26 +66,26 @@ impl AntiEntropy {
 
     /// Returns the peer and message of the next comparison, if one is due. `is_shared` returns
     /// whether a peer also replicates a key.
-    pub(super) fn next(
+    pub(super) fn next_comparison(
         &mut self,
         mono_ns: u64,
-        replica: &Replica,
-        shares: impl Fn(&Text, NodeIndex) -> bool,
+        replica: &LocalReplica,
+        is_shared: impl Fn(&SharedStr, NodeIndex) -> bool,
     ) -> Option<(NodeIndex, QuorumMessage)> {
         if self.wake_at_ns().is_none_or(|at_ns| at_ns > mono_ns) {
             return None;
         }
         self.next_ns = mono_ns.saturating_add(self.interval_ns);
-        let peer = self.peers[self.turn % self.peers.len()];
-        self.turn += 1;
+        let peer = self.peers[self.n_rounds % self.peers.len()];
+        self.n_rounds += 1;
         let after = self.cursors.remove(&peer);
         let (mut held, mut bytes, mut last) = (Vec::new(), 0, None);
-        for (count, (key, cell)) in replica.behind(after.as_ref()).enumerate() {
+        for (count, (key, cell)) in replica.iter_after(after.as_ref()).enumerate() {
             if count >= KEYS_MAX || bytes > BYTES_MAX {
                 break;
             }
             last = Some(key.clone());
-            if shares(key, peer) {
+            if is_shared(key, peer) {
                 let versions = cell.versions();
                 bytes += key.len() + versions.len() * VERSION_BYTES;
                 held.push((key.clone(), versions));
@@ -93,7 +93,7 @@ impl AntiEntropy {
         }
         // If no key follows, leave the range open, so that the peer also covers keys after our last
         // one.
-        let until = last.filter(|last| replica.behind(Some(last)).next().is_some());
+        let until = last.filter(|last| replica.iter_after(Some(last)).next().is_some());
         if let Some(until) = &until {
             self.cursors.insert(peer, until.clone());
         }
@@ -102,25 +102,25 @@ impl AntiEntropy {
 }
 
 /// Compares a peer's versions for a key range with those of the local replica.
-pub(super) fn compare(
-    replica: &Replica,
-    (after, until): (Option<&Text>, Option<&Text>),
-    told: &[(Text, Vec<Version>)],
-    shares: impl Fn(&Text) -> bool,
-) -> Difference {
-    let told: BTreeMap<&Text, &Vec<Version>> =
-        told.iter().map(|(key, versions)| (key, versions)).collect();
-    let mut difference = Difference::default();
+pub(super) fn diff_with_peer(
+    replica: &LocalReplica,
+    (after, until): (Option<&SharedStr>, Option<&SharedStr>),
+    peer_versions: &[(SharedStr, Vec<ValueVersion>)],
+    is_shared: impl Fn(&SharedStr) -> bool,
+) -> ReplicaDiff {
+    let peer_versions: BTreeMap<&SharedStr, &Vec<ValueVersion>> =
+        peer_versions.iter().map(|(key, versions)| (key, versions)).collect();
+    let mut difference = ReplicaDiff::default();
     let in_range =
-        replica.behind(after).take_while(|(key, _)| until.is_none_or(|until| *key <= until));
-    for (key, cell) in in_range.filter(|(key, _)| shares(key)).take(KEYS_MAX) {
-        let theirs = told.get(key).map_or(&[][..], |versions| versions.as_slice());
-        if has_more(cell, theirs) {
+        replica.iter_after(after).take_while(|(key, _)| until.is_none_or(|until| *key <= until));
+    for (key, cell) in in_range.filter(|(key, _)| is_shared(key)).take(KEYS_MAX) {
+        let theirs = peer_versions.get(key).map_or(&[][..], |versions| versions.as_slice());
+        if peer_needs_repair(cell, theirs) {
             difference.send.push(key.clone());
         }
     }
-    for (key, theirs) in told {
-        if shares(key) && lacks(replica.read(key), theirs) {
+    for (key, theirs) in peer_versions {
+        if is_shared(key) && local_needs_repair(replica.read(key), theirs) {
             difference.want.push(key.clone());
         }
     }
@@ -129,7 +129,7 @@ pub(super) fn compare(
 
 /// Returns whether `cell` has a version that the peer lacks. With version vectors the peer may hold
 /// a superseding one, in which case it just acknowledges the repair.
-fn has_more(cell: &Cell, theirs: &[Version]) -> bool {
+fn peer_needs_repair(cell: &SiblingSet, theirs: &[ValueVersion]) -> bool {
     let is_ordered = cell.iter().all(|stored| stored.vector.is_empty());
     match (cell.newest(), theirs.iter().max()) {
         (Some(newest), Some(largest)) if is_ordered => newest.version > *largest,
@@ -138,7 +138,7 @@ fn has_more(cell: &Cell, theirs: &[Version]) -> bool {
 }
 
 /// Returns whether the peer has a version that the local `cell` lacks.
-fn lacks(cell: Option<&Cell>, theirs: &[Version]) -> bool {
+fn local_needs_repair(cell: Option<&SiblingSet>, theirs: &[ValueVersion]) -> bool {
     let Some(cell) = cell.filter(|cell| !cell.is_empty()) else {
         return !theirs.is_empty();
     };

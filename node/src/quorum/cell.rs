@@ -5,9 +5,9 @@
 //! is commutative, associative and idempotent, so replicas that received the same writes in any
 //! order hold the same set.
 
-use crate::members::Text;
-use crate::vector::Vector;
-use crate::version::Version;
+use crate::members::SharedStr;
+use crate::vector::VersionVector;
+use crate::version::ValueVersion;
 
 /// Maximum number of siblings per key. A put supersedes everything that a majority held when it
 /// began, so siblings come only from concurrent puts. At the limit, a replica neither stores nor
@@ -16,19 +16,19 @@ pub(super) const SIBLINGS_MAX: usize = 64;
 
 /// A value with its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct VersionedValue {
     /// The version that the write's coordinator assigned.
-    pub version: Version,
+    pub version: ValueVersion,
     /// The value; `None` for a tombstone, which marks the key as deleted.
-    pub value: Option<Text>,
+    pub value: Option<SharedStr>,
     /// The write's version vector, including the write itself; empty if versions are totally
     /// ordered.
-    pub vector: Vector,
+    pub vector: VersionVector,
 }
 
-impl Stored {
+impl VersionedValue {
     /// Returns whether this value equals or supersedes `other`.
-    pub fn covers(&self, other: &Stored) -> bool {
+    pub fn covers(&self, other: &VersionedValue) -> bool {
         if self.vector.is_empty() || other.vector.is_empty() {
             self.version >= other.version
         } else {
@@ -44,11 +44,11 @@ impl Stored {
 
 /// The concurrent values of one key, sorted by version; empty if the key is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cell(Vec<Stored>);
+pub struct SiblingSet(Vec<VersionedValue>);
 
-impl Cell {
-    pub(super) fn of(stored: Stored) -> Cell {
-        Cell(vec![stored])
+impl SiblingSet {
+    pub(super) fn from_value(stored: VersionedValue) -> SiblingSet {
+        SiblingSet(vec![stored])
     }
 
     /// Returns whether the set holds neither a value nor a tombstone.
@@ -57,7 +57,7 @@ impl Cell {
     }
 
     /// Returns the siblings in ascending version order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Stored> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &VersionedValue> {
         self.0.iter()
     }
 
@@ -67,46 +67,46 @@ impl Cell {
 
     /// Returns the sibling with the highest version. No other sibling can supersede it, because a
     /// write's counter exceeds every counter that it has seen.
-    pub fn newest(&self) -> Option<&Stored> {
+    pub fn newest(&self) -> Option<&VersionedValue> {
         self.0.last()
     }
 
     /// Returns whether the set holds `stored` or a value that supersedes it.
-    pub(super) fn covers(&self, stored: &Stored) -> bool {
+    pub(super) fn covers(&self, stored: &VersionedValue) -> bool {
         self.0.iter().any(|held| held.covers(stored))
     }
 
     /// Returns whether the set covers every sibling of `other`.
-    pub(super) fn covers_all(&self, other: &Cell) -> bool {
+    pub(super) fn covers_all(&self, other: &SiblingSet) -> bool {
         other.iter().all(|stored| self.covers(stored))
     }
 
     /// Inserts `stored` and removes the siblings that it supersedes. Returns false, without a
     /// change, if `stored` is already covered.
-    pub(super) fn merge(&mut self, stored: Stored) -> bool {
+    pub(super) fn merge(&mut self, stored: VersionedValue) -> bool {
         if self.covers(&stored) {
             return false;
         }
         self.0.retain(|held| !stored.covers(held));
-        let place = self.0.partition_point(|held| held.version < stored.version);
-        self.0.insert(place, stored);
+        let index = self.0.partition_point(|held| held.version < stored.version);
+        self.0.insert(index, stored);
         true
     }
 
     /// Merges every sibling of `other` into this set.
-    pub(super) fn merge_all(&mut self, other: &Cell) {
+    pub(super) fn merge_all(&mut self, other: &SiblingSet) {
         for stored in other.iter() {
             self.merge(stored.clone());
         }
     }
 
     /// Returns the siblings' versions in ascending order.
-    pub(super) fn versions(&self) -> Vec<Version> {
+    pub(super) fn versions(&self) -> Vec<ValueVersion> {
         self.0.iter().map(|stored| stored.version.clone()).collect()
     }
 
     /// Returns the tombstone if it is the only sibling.
-    pub(super) fn tombstone(&self) -> Option<&Stored> {
+    pub(super) fn tombstone(&self) -> Option<&VersionedValue> {
         match self.0.as_slice() {
             [only] if only.value.is_none() => Some(only),
             _ => None,
@@ -116,7 +116,7 @@ impl Cell {
     /// Returns a CRC-32 of the versions and values, for digest reads.
     pub(super) fn checksum(&self) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
-        for Stored { version, value, .. } in &self.0 {
+        for VersionedValue { version, value, .. } in &self.0 {
             hasher.update(version.to_string().as_bytes());
             match value {
                 Some(value) => {
@@ -132,7 +132,7 @@ impl Cell {
 
     /// Returns the total length of the values in bytes.
     pub(super) fn byte_count(&self) -> usize {
-        self.0.iter().map(Stored::byte_count).sum()
+        self.0.iter().map(VersionedValue::byte_count).sum()
     }
 }
 
@@ -141,77 +141,90 @@ pub(super) mod tests {
     use super::*;
 
     /// Returns a test value without a version vector.
-    pub(in crate::quorum) fn plain(counter: u64) -> Stored {
-        Stored {
+    pub(in crate::quorum) fn ordered_value(counter: u64) -> VersionedValue {
+        VersionedValue {
             version: version(counter, "n1", counter),
             value: Some(counter.to_string().into()),
-            vector: Vector::default(),
+            vector: VersionVector::default(),
         }
     }
 
-    fn version(counter: u64, node: &str, sequence: u64) -> Version {
-        Version { counter, node: node.into(), incarnation: 1, sequence }
+    fn version(counter: u64, node: &str, sequence: u64) -> ValueVersion {
+        ValueVersion { counter, node: node.into(), incarnation: 1, sequence }
     }
 
     /// Returns a test value whose version vector covers `seen`.
-    fn vectored(counter: u64, node: &str, sequence: u64, seen: &[&Stored]) -> Stored {
+    fn vector_value(
+        counter: u64,
+        node: &str,
+        sequence: u64,
+        seen: &[&VersionedValue],
+    ) -> VersionedValue {
         let version = version(counter, node, sequence);
-        let mut vector = Vector::default();
+        let mut vector = VersionVector::default();
         seen.iter().for_each(|stored| vector.join(&stored.vector));
         vector.include(&version);
-        Stored { version, value: Some(format!("{node}{sequence}").into()), vector }
+        VersionedValue { version, value: Some(format!("{node}{sequence}").into()), vector }
     }
 
-    fn cell(of: &[&Stored]) -> Cell {
-        let mut cell = Cell::default();
-        of.iter().for_each(|stored| {
+    fn merge_values(values: &[&VersionedValue]) -> SiblingSet {
+        let mut cell = SiblingSet::default();
+        values.iter().for_each(|stored| {
             cell.merge((*stored).clone());
         });
         cell
     }
 
     #[test]
-    fn of_ordered_versions_the_newest_stays() {
-        assert_eq!(cell(&[&plain(2), &plain(7), &plain(5)]), Cell::of(plain(7)));
+    fn only_the_newest_ordered_version_is_kept() {
+        assert_eq!(
+            merge_values(&[&ordered_value(2), &ordered_value(7), &ordered_value(5)]),
+            SiblingSet::from_value(ordered_value(7))
+        );
     }
 
     #[test]
     fn concurrent_writes_are_siblings_until_one_that_saw_both() {
-        let a = vectored(1, "n1", 1, &[]);
-        let b = vectored(1, "n2", 1, &[]);
-        let c = vectored(2, "n3", 1, &[&a, &b]);
-        assert_eq!(cell(&[&b, &a]).len(), 2);
-        assert_eq!(cell(&[&a, &b, &c]), Cell::of(c.clone()));
-        assert_eq!(cell(&[&c, &a]), Cell::of(c), "what was replaced does not come back");
+        let a = vector_value(1, "n1", 1, &[]);
+        let b = vector_value(1, "n2", 1, &[]);
+        let c = vector_value(2, "n3", 1, &[&a, &b]);
+        assert_eq!(merge_values(&[&b, &a]).len(), 2);
+        assert_eq!(merge_values(&[&a, &b, &c]), SiblingSet::from_value(c.clone()));
+        assert_eq!(
+            merge_values(&[&c, &a]),
+            SiblingSet::from_value(c),
+            "what was replaced does not come back"
+        );
     }
 
     #[test]
     fn merging_gives_the_same_in_every_order() {
-        let a = vectored(1, "n1", 1, &[]);
-        let b = vectored(1, "n2", 1, &[]);
-        let c = vectored(2, "n1", 2, &[&a]);
-        let d = vectored(3, "n3", 1, &[&b]);
+        let a = vector_value(1, "n1", 1, &[]);
+        let b = vector_value(1, "n2", 1, &[]);
+        let c = vector_value(2, "n1", 2, &[&a]);
+        let d = vector_value(3, "n3", 1, &[&b]);
         let all = [&a, &b, &c, &d];
-        let expected = cell(&all);
+        let expected = merge_values(&all);
         assert_eq!(expected.versions(), [c.version.clone(), d.version.clone()]);
         for first in 0..4 {
             for step in [1, 3] {
-                let order: Vec<&Stored> =
-                    (0..4).map(|place| all[(first + place * step) % 4]).collect();
-                assert_eq!(cell(&order), expected);
+                let order: Vec<&VersionedValue> =
+                    (0..4).map(|index| all[(first + index * step) % 4]).collect();
+                assert_eq!(merge_values(&order), expected);
             }
         }
     }
 
     #[test]
     fn the_checksum_tells_values_and_tombstones_apart() {
-        let mut other = plain(7);
+        let mut other = ordered_value(7);
         other.value = Some("x".into());
-        let mut deleted = plain(7);
+        let mut deleted = ordered_value(7);
         deleted.value = None;
-        let sums = [plain(7), other, deleted.clone()].map(|stored| Cell::of(stored).checksum());
+        let sums = [ordered_value(7), other, deleted.clone()]
+            .map(|stored| SiblingSet::from_value(stored).checksum());
         assert!(sums[0] != sums[1] && sums[1] != sums[2] && sums[0] != sums[2]);
-        assert_eq!(Cell::of(deleted.clone()).tombstone(), Some(&deleted));
-        assert_eq!(Cell::of(plain(7)).tombstone(), None);
+        assert_eq!(SiblingSet::from_value(deleted.clone()).tombstone(), Some(&deleted));
+        assert_eq!(SiblingSet::from_value(ordered_value(7)).tombstone(), None);
     }
 }

@@ -1,11 +1,11 @@
 //! The configuration of a quorum node.
 
-use crate::bugs::Planted;
-use crate::members::{Members, NodeIndex, Text};
+use crate::bugs::PlantedBug;
+use crate::members::{MemberTable, NodeIndex, SharedStr};
 
 /// Where the counter of a new version comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum VersionScheme {
+pub enum VersioningScheme {
     /// One more than the highest version on a majority of the replicas. This is the correct scheme.
     Quorum,
     /// The coordinator's wall-clock time in ns. Incorrect when clock skew exceeds the duration of a
@@ -21,22 +21,22 @@ pub enum VersionScheme {
     Vector,
 }
 
-impl VersionScheme {
+impl VersioningScheme {
     /// Returns the scheme's name as used on the command line and in the trace.
     pub fn name(self) -> &'static str {
         match self {
-            VersionScheme::Quorum => "quorum",
-            VersionScheme::WallClock => "wall-clock",
-            VersionScheme::CoordinatorLocal => "coordinator-local",
-            VersionScheme::Hlc => "hlc",
-            VersionScheme::Vector => "vector",
+            VersioningScheme::Quorum => "quorum",
+            VersioningScheme::WallClock => "wall-clock",
+            VersioningScheme::CoordinatorLocal => "coordinator-local",
+            VersioningScheme::Hlc => "hlc",
+            VersioningScheme::Vector => "vector",
         }
     }
 }
 
 /// When a tombstone may go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Reaping {
+pub enum TombstonePolicy {
     /// Purge a tombstone once no older write can reach any replica of its key. This is the correct
     /// rule.
     Safe,
@@ -47,36 +47,41 @@ pub enum Reaping {
     Never,
 }
 
-impl Reaping {
+impl TombstonePolicy {
     /// Returns the policy's name as used on the command line and in the trace.
     pub fn name(self) -> &'static str {
         match self {
-            Reaping::Safe => "safe",
-            Reaping::Grace => "grace",
-            Reaping::Never => "never",
+            TombstonePolicy::Safe => "safe",
+            TombstonePolicy::Grace => "grace",
+            TombstonePolicy::Never => "never",
         }
     }
 }
 
 /// Settings for background maintenance: anti-entropy, hinted handoff and tombstone purging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Upkeep {
+pub struct MaintenanceConfig {
     /// Interval between anti-entropy comparisons, in ms; 0 disables them.
     pub anti_entropy_ms: u64,
     /// Enables hinted handoff: a coordinator stores unacknowledged writes and resends them later.
     pub hints: bool,
     /// The rule for purging tombstones.
-    pub reaping: Reaping,
+    pub reaping: TombstonePolicy,
     /// Minimum age of a tombstone before it can be purged, in ms.
     pub reap_after_ms: u64,
 }
 
-impl Default for Upkeep {
+impl Default for MaintenanceConfig {
     /// Enables all maintenance. With comparisons every 500 ms, each of four peers is contacted
     /// every two seconds, at a cost of one message of a few kB each. Tombstones wait two seconds,
     /// which exceeds the duration of an operation, so the reaper rarely has to wait for one.
-    fn default() -> Upkeep {
-        Upkeep { anti_entropy_ms: 500, hints: true, reaping: Reaping::Safe, reap_after_ms: 2000 }
+    fn default() -> MaintenanceConfig {
+        MaintenanceConfig {
+            anti_entropy_ms: 500,
+            hints: true,
+            reaping: TombstonePolicy::Safe,
+            reap_after_ms: 2000,
+        }
     }
 }
 
@@ -84,7 +89,7 @@ impl Default for Upkeep {
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
     /// All cluster members, including this node.
-    pub members: Members,
+    pub members: MemberTable,
     /// This node's index among the members.
     pub me: NodeIndex,
     /// Replicas per key (N).
@@ -96,7 +101,7 @@ pub struct QuorumConfig {
     /// Whether a get makes its result durable on W replicas before returning it.
     pub write_back: bool,
     /// The scheme that assigns versions to writes.
-    pub versions: VersionScheme,
+    pub versions: VersioningScheme,
     /// With hybrid logical clocks, whether a put first reads versions from a majority, as the
     /// `quorum` scheme does.
     pub version_read: bool,
@@ -105,18 +110,18 @@ pub struct QuorumConfig {
     /// Whether a get asks one replica for the value and the others for digests.
     pub digest_reads: bool,
     /// The settings for background maintenance.
-    pub upkeep: Upkeep,
+    pub upkeep: MaintenanceConfig,
     /// Virtual nodes per member on the hash ring.
     pub vnodes: u16,
     /// The failure domain of each member, in member order. If empty, the ring alone places
     /// replicas.
-    pub domains: Vec<Text>,
+    pub domains: Vec<SharedStr>,
     /// Timeout after which a request to a replica is resent, in ms.
     pub call_timeout_ms: u64,
     /// Timeout for a client operation, in ms.
     pub op_timeout_ms: u64,
     /// The enabled planted bug, if any.
-    pub planted: Planted,
+    pub planted: PlantedBug,
 }
 
 impl QuorumConfig {
@@ -148,7 +153,7 @@ impl QuorumConfig {
                  member or for none"
             ));
         }
-        if self.version_read && self.versions != VersionScheme::Hlc {
+        if self.version_read && self.versions != VersioningScheme::Hlc {
             let scheme = self.versions.name();
             return Err(format!(
                 "--version-read works only with --versions hlc, not with --versions {scheme}"
@@ -161,11 +166,11 @@ impl QuorumConfig {
     }
 
     /// Returns whether a put first reads the current versions from the replicas.
-    pub fn asks_replicas(&self) -> bool {
+    pub fn needs_version_read(&self) -> bool {
         match self.versions {
-            VersionScheme::Quorum | VersionScheme::Vector => true,
-            VersionScheme::Hlc => self.version_read,
-            VersionScheme::WallClock | VersionScheme::CoordinatorLocal => false,
+            VersioningScheme::Quorum | VersioningScheme::Vector => true,
+            VersioningScheme::Hlc => self.version_read,
+            VersioningScheme::WallClock | VersioningScheme::CoordinatorLocal => false,
         }
     }
 
@@ -181,17 +186,17 @@ impl QuorumConfig {
     /// `N - R + 1` considers only gets. With N=5 and R=4 it allows 2 holders. A later put could
     /// then read versions from the other 3 replicas and pick a lower version than the one already
     /// returned, so its value would be lost.
-    pub fn holders_enough(&self) -> usize {
+    pub fn holders_to_skip_write_back(&self) -> usize {
         self.n - self.r.min(self.majority()) + 1
     }
 
     /// Returns a checksum of the settings that all nodes must share: key placement, and whether
     /// version vectors are used. R, W and the other settings affect only the coordinator.
-    pub fn layout(&self) -> u32 {
+    pub fn layout_checksum(&self) -> u32 {
         let names: Vec<&str> = self.members.names().iter().map(AsRef::as_ref).collect();
         let mut text =
             format!("quorum n={} vnodes={} members={}", self.n, self.vnodes, names.join(","));
-        if self.versions == VersionScheme::Vector {
+        if self.versions == VersioningScheme::Vector {
             text.push_str(" vectors");
         }
         if !self.domains.is_empty() {
@@ -202,24 +207,24 @@ impl QuorumConfig {
     }
 
     /// Returns the default configuration of a single-node cluster, as a base for tests and tools.
-    pub fn of_one() -> QuorumConfig {
+    pub fn single_node() -> QuorumConfig {
         QuorumConfig {
-            members: Members::new(["n1"]).expect("`n1` is a name"),
+            members: MemberTable::new(["n1"]).expect("`n1` is a name"),
             me: NodeIndex(0),
             n: 1,
             r: 1,
             w: 1,
             write_back: true,
-            versions: VersionScheme::Quorum,
+            versions: VersioningScheme::Quorum,
             version_read: false,
             clock_offset_ms: 0,
             digest_reads: false,
-            upkeep: Upkeep::default(),
+            upkeep: MaintenanceConfig::default(),
             vnodes: 1,
             domains: Vec::new(),
             call_timeout_ms: 300,
             op_timeout_ms: 1000,
-            planted: Planted::default(),
+            planted: PlantedBug::default(),
         }
     }
 }
@@ -231,12 +236,12 @@ mod tests {
     fn config(members: usize, n: usize, r: usize, w: usize) -> QuorumConfig {
         let names: Vec<String> = (1..=members).map(|number| format!("n{number}")).collect();
         QuorumConfig {
-            members: Members::new(names.iter().map(String::as_str)).unwrap(),
+            members: MemberTable::new(names.iter().map(String::as_str)).unwrap(),
             n,
             r,
             w,
             vnodes: 8,
-            ..QuorumConfig::of_one()
+            ..QuorumConfig::single_node()
         }
     }
 
@@ -262,7 +267,7 @@ mod tests {
         for n in 1..=7 {
             for r in 1..=n {
                 let config = config(7, n, r, 1);
-                let holders = config.holders_enough();
+                let holders = config.holders_to_skip_write_back();
                 assert!(holders + r > n && holders + config.majority() > n);
                 assert!(
                     holders == 1 || holders - 1 + r <= n || holders - 1 + config.majority() <= n,
@@ -270,26 +275,32 @@ mod tests {
                 );
             }
         }
-        assert_eq!(config(5, 5, 4, 3).holders_enough(), 3, "N-R+1 would be 2");
+        assert_eq!(config(5, 5, 4, 3).holders_to_skip_write_back(), 3, "N-R+1 would be 2");
     }
 
     #[test]
     fn nodes_that_place_keys_differently_have_different_layouts() {
         let base = config(5, 3, 2, 2);
         assert_eq!(
-            base.layout(),
-            QuorumConfig { r: 1, w: 1, me: NodeIndex(2), ..base.clone() }.layout()
+            base.layout_checksum(),
+            QuorumConfig { r: 1, w: 1, me: NodeIndex(2), ..base.clone() }.layout_checksum()
         );
-        assert_ne!(base.layout(), QuorumConfig { n: 4, ..base.clone() }.layout());
-        assert_ne!(base.layout(), QuorumConfig { vnodes: 9, ..base.clone() }.layout());
-        let vectors = QuorumConfig { versions: VersionScheme::Vector, ..base.clone() };
-        assert_ne!(base.layout(), vectors.layout());
+        assert_ne!(base.layout_checksum(), QuorumConfig { n: 4, ..base.clone() }.layout_checksum());
+        assert_ne!(
+            base.layout_checksum(),
+            QuorumConfig { vnodes: 9, ..base.clone() }.layout_checksum()
+        );
+        let vectors = QuorumConfig { versions: VersioningScheme::Vector, ..base.clone() };
+        assert_ne!(base.layout_checksum(), vectors.layout_checksum());
         let racks = |names: [&str; 5]| QuorumConfig {
-            domains: names.map(Text::from).to_vec(),
+            domains: names.map(SharedStr::from).to_vec(),
             ..base.clone()
         };
         let (spread, other) = (racks(["a", "a", "b", "b", "c"]), racks(["a", "b", "b", "b", "c"]));
-        assert!(spread.layout() != base.layout() && spread.layout() != other.layout());
+        assert!(
+            spread.layout_checksum() != base.layout_checksum()
+                && spread.layout_checksum() != other.layout_checksum()
+        );
         assert_eq!(spread.check(), Ok(()));
         let few = QuorumConfig { domains: vec!["a".into()], ..base.clone() };
         assert!(few.check().unwrap_err().contains("1 of 5 members have a --domain"));

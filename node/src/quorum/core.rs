@@ -1,31 +1,31 @@
 //! The quorum store's core, which dispatches the driver's events to the node's coordinator, replica
 //! and background maintenance.
 
-mod upkeep;
+mod maintenance;
 
 use std::collections::VecDeque;
 
 use super::anti_entropy::AntiEntropy;
-use super::cell::{Cell, Stored};
+use super::cell::{SiblingSet, VersionedValue};
 use super::config::QuorumConfig;
 use super::coordinator::Coordinator;
-use super::get::Get;
-use super::hints::Hints;
-use super::log::{Log, Settled};
-use super::message::{OpId, Part, QuorumMessage, Shown, cell_of};
-use super::outgoing::Outgoing;
-use super::pushes::{Cause, Pushes};
-use super::put::Put;
-use super::reaper::Reaper;
-use super::record::{self, Entry};
-use super::replica::{Replica, Taken, Waiter};
-use super::work::Work;
+use super::get::CoordinatedGet;
+use super::hints::HintStore;
+use super::log::{DurableRecord, PendingLog};
+use super::message::{OpId, QuorumMessage, ReadDetail, ReadResponse, sibling_set_from_wire};
+use super::outgoing::StepOutput;
+use super::pushes::{BackgroundWrites, PushCause};
+use super::put::CoordinatedPut;
+use super::reaper::TombstoneReaper;
+use super::record::{self, QuorumRecord};
+use super::replica::{AckWaiter, LocalReplica, ReplicaWriteResult};
+use super::work::QuorumOpState;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, Core, CoreHealth, Effect, Event, Now};
-use crate::members::{NodeIndex, Text};
-use crate::message::{Outcome, RequestBody, RequestHeader};
-use crate::ring::Ring;
-use crate::trace::{TraceEvent, value_id};
+use crate::core::{ClientRef, CoreEffect, CoreEvent, CoreHealth, StepTime, StoreCore};
+use crate::members::{NodeIndex, SharedStr};
+use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
+use crate::ring::HashRing;
+use crate::trace::{NodeTraceEvent, value_id};
 
 const NS_PER_MS: u64 = 1_000_000;
 
@@ -33,81 +33,83 @@ const NS_PER_MS: u64 = 1_000_000;
 #[derive(Debug)]
 pub struct QuorumCore {
     config: QuorumConfig,
-    ring: Ring,
+    ring: HashRing,
     coordinator: Coordinator,
-    replica: Replica,
-    log: Log,
-    hints: Hints,
-    pushes: Pushes,
+    replica: LocalReplica,
+    log: PendingLog,
+    hints: HintStore,
+    pushes: BackgroundWrites,
     anti_entropy: AntiEntropy,
-    reaper: Reaper,
+    reaper: TombstoneReaper,
     /// Monotonic time, in ns, at which hints are next resent to all peers.
     hints_due_ns: u64,
     /// The time of the last step.
-    now: Now,
+    now: StepTime,
     /// Messages that this node sent to itself; empty between steps.
     to_self: VecDeque<QuorumMessage>,
 }
 
-impl Core for QuorumCore {
+impl StoreCore for QuorumCore {
     type Message = QuorumMessage;
 
     fn load(&mut self, record: &[u8]) -> Result<(), String> {
         match record::decode(record)? {
-            Entry::Put { stored, .. }
+            QuorumRecord::Put { stored, .. }
                 if stored.value.is_none() && self.config.planted.has(Bug::Q19) => {}
-            Entry::Put { key, stored } => {
+            QuorumRecord::Put { key, stored } => {
                 self.coordinator.versions.clock.observe(stored.version.counter);
-                self.replica.settle_put(0, &key, stored);
+                self.replica.on_put_durable(0, &key, stored);
             }
-            Entry::Hint { to, key, stored } => {
-                let to = self.member(&to)?;
+            QuorumRecord::Hint { to, key, stored } => {
+                let to = self.member_index(&to)?;
                 self.hints.load(to, key, stored);
             }
-            Entry::HintEnd { to, key } => {
-                let to = self.member(&to)?;
-                self.hints.load_end(to, key);
+            QuorumRecord::HintEnd { to, key } => {
+                let to = self.member_index(&to)?;
+                self.hints.load_removal(to, key);
             }
-            Entry::Reap { key, version, fences } => {
+            QuorumRecord::Reap { key, version, fences } => {
                 self.replica.load_reap(key, version, &fences, &self.config.members);
             }
-            Entry::Clock { ceiling } => self.coordinator.versions.clock.load(ceiling),
+            QuorumRecord::Clock { ceiling } => {
+                self.coordinator.versions.clock.load_ceiling(ceiling)
+            }
         }
         Ok(())
     }
 
     fn step(
         &mut self,
-        now: Now,
-        event: Event<QuorumMessage>,
-        effects: &mut Vec<Effect<QuorumMessage>>,
+        now: StepTime,
+        event: CoreEvent<QuorumMessage>,
+        effects: &mut Vec<CoreEffect<QuorumMessage>>,
     ) {
         self.now = now;
         let mut to_self = std::mem::take(&mut self.to_self);
-        let mut out = Outgoing { me: self.config.me, effects, to_self: &mut to_self };
-        self.coordinator.keep_time(now, &mut out);
+        let mut out = StepOutput { me: self.config.me, effects, to_self: &mut to_self };
+        self.coordinator.handle_timers(now, &mut out);
         // Store hints immediately: a fence request must find either the pending operation or its
         // hint.
-        self.keep_hints(&mut out);
+        self.store_hints(&mut out);
         match event {
-            Event::Start { mono_offset_ns } => self.start(now, mono_offset_ns, &mut out),
-            Event::Request { client, header, body } => {
+            CoreEvent::Start { mono_offset_ns } => self.start(now, mono_offset_ns, &mut out),
+            CoreEvent::Request { client, header, body } => {
                 self.on_request(now, client, &header, body, &mut out)
             }
-            Event::Message { from, message } => self.on_message(now, from, message, &mut out),
-            Event::Durable { appended } => self.on_durable(now, appended, &mut out),
-            Event::LinkUp { peer } => {
-                self.coordinator.call_again(peer, &mut out);
+            CoreEvent::Message { from, message } => self.on_message(now, from, message, &mut out),
+            CoreEvent::Durable { appended } => self.on_durable(now, appended, &mut out),
+            CoreEvent::LinkUp { peer } => {
+                self.coordinator.resend_to_peer(peer, &mut out);
                 self.send_hints(now, peer, &mut out);
             }
-            Event::Wake => {}
+            CoreEvent::Wake => {}
         }
-        self.keep_up(now, &mut out);
+        self.run_maintenance(now, &mut out);
         while let Some(message) = out.to_self.pop_front() {
             self.on_message(now, self.config.me, message, &mut out);
         }
-        if let Some(ceiling) = self.coordinator.versions.clock.take_wanted() {
-            self.log.append(Entry::Clock { ceiling }, &mut out);
+        if let Some(ceiling) = self.coordinator.versions.clock.take_unlogged_ceiling() {
+            self.log.append(QuorumRecord::Clock { ceiling }, &mut out);
         }
         self.to_self = to_self;
     }
@@ -129,11 +131,11 @@ impl Core for QuorumCore {
     fn health(&self) -> CoreHealth {
         CoreHealth {
             keys: self.replica.key_count() as u64,
-            open_operations: self.coordinator.open_count() as u64,
+            open_operations: self.coordinator.n_pending() as u64,
         }
     }
 
-    fn domain(&self) -> Option<Text> {
+    fn domain(&self) -> Option<SharedStr> {
         self.config.domains.get(usize::from(self.config.me.0)).cloned()
     }
 }
@@ -142,42 +144,46 @@ impl QuorumCore {
     /// Creates the core for one incarnation. `config` must be validated, and `incarnation` must be
     /// durable and not used before.
     pub fn new(config: QuorumConfig, incarnation: u64) -> QuorumCore {
-        let ring = Ring::new(&config.members, config.vnodes).spread_over(&config.domains);
+        let ring =
+            HashRing::new(&config.members, config.vnodes).with_failure_domains(&config.domains);
         QuorumCore::with_ring(config, ring, incarnation)
     }
 
     /// Like [`QuorumCore::new`], but reuses a ring built for the same members, virtual nodes and
     /// domains. Building the ring dominates the cost of creating a core.
-    pub fn with_ring(config: QuorumConfig, ring: Ring, incarnation: u64) -> QuorumCore {
+    pub fn with_ring(config: QuorumConfig, ring: HashRing, incarnation: u64) -> QuorumCore {
         let ns = |ms: u64| ms.saturating_mul(NS_PER_MS);
         let peers = config.members.indices().filter(|peer| *peer != config.me).collect();
         QuorumCore {
             ring,
             coordinator: Coordinator::new(config.clone(), incarnation),
-            replica: Replica::default(),
-            log: Log::default(),
-            hints: Hints::default(),
-            pushes: Pushes::default(),
+            replica: LocalReplica::default(),
+            log: PendingLog::default(),
+            hints: HintStore::default(),
+            pushes: BackgroundWrites::default(),
             anti_entropy: AntiEntropy::new(ns(config.upkeep.anti_entropy_ms), peers),
-            reaper: Reaper::new(ns(config.upkeep.reap_after_ms), ns(config.call_timeout_ms)),
+            reaper: TombstoneReaper::new(
+                ns(config.upkeep.reap_after_ms),
+                ns(config.call_timeout_ms),
+            ),
             hints_due_ns: 0,
-            now: Now { mono_ns: 0, wall_ns: 0 },
+            now: StepTime { mono_ns: 0, wall_ns: 0 },
             to_self: VecDeque::new(),
             config,
         }
     }
 
     /// Returns the newest durable value of `key` on this node, as a read would see it.
-    pub fn durable(&self, key: &str) -> Option<&Stored> {
-        self.replica.read(key).and_then(Cell::newest)
+    pub fn durable(&self, key: &str) -> Option<&VersionedValue> {
+        self.replica.read(key).and_then(SiblingSet::newest)
     }
 
     /// Returns all durable siblings of `key` on this node.
-    pub fn siblings(&self, key: &str) -> Option<&Cell> {
+    pub fn siblings(&self, key: &str) -> Option<&SiblingSet> {
         self.replica.read(key)
     }
 
-    fn member(&self, name: &str) -> Result<NodeIndex, String> {
+    fn member_index(&self, name: &str) -> Result<NodeIndex, String> {
         let member = self.config.members.index(name);
         member.ok_or_else(|| {
             format!("a log record refers to `{}`, which is not a member", name.escape_default())
@@ -187,9 +193,9 @@ impl QuorumCore {
     /// Starts the timers, and traces the configuration and the recovered log contents. The previous
     /// incarnation may have crashed between an fsync and its trace event, and new acknowledgements
     /// can depend on that fsync.
-    fn start(&mut self, now: Now, mono_offset_ns: i64, out: &mut Outgoing<'_>) {
+    fn start(&mut self, now: StepTime, mono_offset_ns: i64, out: &mut StepOutput<'_>) {
         let config = &self.config;
-        out.trace(TraceEvent::Start {
+        out.trace(NodeTraceEvent::Start {
             n: config.n,
             r: config.r,
             w: config.w,
@@ -208,12 +214,12 @@ impl QuorumCore {
         self.anti_entropy.start(now.mono_ns);
         for (key, version) in self.replica.take_reaped() {
             let replayed = true;
-            out.trace(TraceEvent::Reap { key, version, replayed });
+            out.trace(NodeTraceEvent::Reap { key, version, replayed });
         }
         let mut tombstones = Vec::new();
-        for (key, cell) in self.replica.all() {
+        for (key, cell) in self.replica.iter() {
             for stored in cell.iter() {
-                out.trace(put_event(key, stored, true));
+                out.trace(put_trace_event(key, stored, true));
             }
             tombstones.extend(cell.tombstone().map(|_| key.clone()));
         }
@@ -222,26 +228,31 @@ impl QuorumCore {
 
     fn on_request(
         &mut self,
-        now: Now,
+        now: StepTime,
         client: ClientRef,
-        header: &RequestHeader,
+        header: &RequestFrameHeader,
         body: RequestBody,
-        out: &mut Outgoing<'_>,
+        out: &mut StepOutput<'_>,
     ) {
         match body {
             RequestBody::Replicas { key } => {
-                let homes = self.homes(&key);
+                let homes = self.home_replicas(&key);
                 let nodes =
                     homes.into_iter().map(|home| self.config.members.name(home).clone()).collect();
-                out.reply(client, Outcome::Replicas { nodes });
+                out.reply(client, ReplyBody::Replicas { nodes });
             }
             RequestBody::Get { key } => {
-                let homes = self.homes(&key);
+                let homes = self.home_replicas(&key);
                 let nearest =
                     homes.iter().find(|home| **home == self.config.me).or(homes.first()).copied();
-                let full = nearest.filter(|_| self.config.digest_reads);
-                let get = Work::Get(Get::new(key, homes, full, self.config.planted));
-                self.coordinator.begin(now, client, header, get, out);
+                let value_replica = nearest.filter(|_| self.config.digest_reads);
+                let get = QuorumOpState::Get(CoordinatedGet::new(
+                    key,
+                    homes,
+                    value_replica,
+                    self.config.planted,
+                ));
+                self.coordinator.start_operation(now, client, header, get, out);
             }
             RequestBody::Put { key, value } => {
                 self.begin_put(now, client, header, key, Some(value), out)
@@ -250,7 +261,7 @@ impl QuorumCore {
             _ => {
                 out.reply(
                     client,
-                    Outcome::failed(
+                    ReplyBody::failed(
                         "bad-request",
                         "this store does not support this type of request",
                     ),
@@ -261,35 +272,35 @@ impl QuorumCore {
 
     fn begin_put(
         &mut self,
-        now: Now,
+        now: StepTime,
         client: ClientRef,
-        header: &RequestHeader,
-        key: Text,
-        value: Option<Text>,
-        out: &mut Outgoing<'_>,
+        header: &RequestFrameHeader,
+        key: SharedStr,
+        value: Option<SharedStr>,
+        out: &mut StepOutput<'_>,
     ) {
-        let homes = self.homes(&key);
-        let put = Work::Put(Put::new(key, value, homes));
-        self.coordinator.begin(now, client, header, put, out);
+        let homes = self.home_replicas(&key);
+        let put = QuorumOpState::Put(CoordinatedPut::new(key, value, homes));
+        self.coordinator.start_operation(now, client, header, put, out);
     }
 
-    fn homes(&self, key: &str) -> Vec<NodeIndex> {
-        self.ring.homes(key, self.config.n)
+    fn home_replicas(&self, key: &str) -> Vec<NodeIndex> {
+        self.ring.home_replicas(key, self.config.n)
     }
 
     fn on_message(
         &mut self,
-        now: Now,
+        now: StepTime,
         from: NodeIndex,
         message: QuorumMessage,
-        out: &mut Outgoing<'_>,
+        out: &mut StepOutput<'_>,
     ) {
         match message {
             QuorumMessage::Read { op, key, value_wanted, digest } => {
                 let part = match (value_wanted, digest) {
-                    (true, _) => Part::Values,
-                    (false, true) => Part::Digest,
-                    (false, false) => Part::Versions,
+                    (true, _) => ReadDetail::Values,
+                    (false, true) => ReadDetail::Digest,
+                    (false, false) => ReadDetail::Versions,
                 };
                 let reply = QuorumMessage::read_reply(
                     op,
@@ -311,13 +322,13 @@ impl QuorumCore {
             } => {
                 let has_values = version.is_none() || value.is_some() || deleted;
                 let cell = version
-                    .map(|version| cell_of(version, value, vector, siblings))
+                    .map(|version| sibling_set_from_wire(version, value, vector, siblings))
                     .unwrap_or_default();
-                let shown = Shown { cell, has_values, checksum, floor };
-                self.coordinator.on_read_reply(now, from, op, shown, out);
+                let response = ReadResponse { cell, has_values, checksum, floor };
+                self.coordinator.on_read_reply(now, from, op, response, out);
             }
             QuorumMessage::Write { op, key, version, value, vector, siblings } => {
-                let cell = cell_of(version, value, vector, siblings);
+                let cell = sibling_set_from_wire(version, value, vector, siblings);
                 self.on_write(from, op, key, &cell, out);
             }
             QuorumMessage::WriteReply { op } => self.on_write_reply(now, from, op, out),
@@ -325,20 +336,20 @@ impl QuorumCore {
                 self.on_compare(now, from, (after.as_ref(), until.as_ref()), &held, out)
             }
             QuorumMessage::Want { keys } => {
-                keys.iter().for_each(|key| self.repair(now, from, key, out))
+                keys.iter().for_each(|key| self.send_repair(now, from, key, out))
             }
             QuorumMessage::Fence { op, key } => {
                 let reply = QuorumMessage::FenceReply {
                     op,
-                    last: self.coordinator.last(),
-                    closed: self.coordinator.closed(self.pushes.first_open()),
-                    hinted: self.hints.has(&key, &self.config.members),
+                    last: self.coordinator.last_op_id(),
+                    closed: self.coordinator.finished_up_to(self.pushes.oldest_in_flight()),
+                    hinted: self.hints.contains_key(&key, &self.config.members),
                 };
                 out.send(from, reply);
             }
             QuorumMessage::FenceReply { op, last, closed, hinted } => {
-                if op.incarnation == self.coordinator.last().incarnation {
-                    self.reaper.on_fence(
+                if op.incarnation == self.coordinator.last_op_id().incarnation {
+                    self.reaper.on_fence_reply(
                         from,
                         op,
                         (last, closed, hinted),
@@ -357,40 +368,46 @@ impl QuorumCore {
         &mut self,
         from: NodeIndex,
         op: OpId,
-        key: Text,
-        cell: &Cell,
-        out: &mut Outgoing<'_>,
+        key: SharedStr,
+        cell: &SiblingSet,
+        out: &mut StepOutput<'_>,
     ) {
         for stored in cell.iter() {
             self.coordinator.versions.clock.observe(stored.version.counter);
         }
-        match self.replica.write(key, cell, Waiter { to: from, op }, &mut self.log, out) {
-            Taken::Pending if self.config.planted.has(Bug::Q15) => {
+        match self.replica.write(key, cell, AckWaiter { to: from, op }, &mut self.log, out) {
+            ReplicaWriteResult::Pending if self.config.planted.has(Bug::Q15) => {
                 out.send(from, QuorumMessage::WriteReply { op })
             }
-            Taken::Durable => out.send(from, QuorumMessage::WriteReply { op }),
-            Taken::Pending | Taken::Refused => {}
+            ReplicaWriteResult::Durable => out.send(from, QuorumMessage::WriteReply { op }),
+            ReplicaWriteResult::Pending | ReplicaWriteResult::Refused => {}
         }
     }
 
-    fn on_write_reply(&mut self, now: Now, from: NodeIndex, op: OpId, out: &mut Outgoing<'_>) {
-        if op.incarnation != self.coordinator.last().incarnation
+    fn on_write_reply(
+        &mut self,
+        now: StepTime,
+        from: NodeIndex,
+        op: OpId,
+        out: &mut StepOutput<'_>,
+    ) {
+        if op.incarnation != self.coordinator.last_op_id().incarnation
             || self.coordinator.on_write_reply(now, from, op, out)
         {
             return;
         }
         let Some(push) = self.pushes.on_ack(from, op.number) else {
-            return self.reaper.on_held(from, op, &self.config.members, out);
+            return self.reaper.on_tombstone_ack(from, op, &self.config.members, out);
         };
         match push.cause {
-            Cause::Hint => {
+            PushCause::Hint => {
                 let disk = (&self.config.members, &mut self.log);
-                self.hints.delivered(from, &push.key, &push.cell, disk, out);
+                self.hints.on_delivered(from, &push.key, &push.cell, disk, out);
                 self.send_hints(now, from, out);
             }
-            Cause::Repair => {
+            PushCause::Repair => {
                 if let Some(newest) = push.cell.newest() {
-                    out.trace(TraceEvent::Repair {
+                    out.trace(NodeTraceEvent::Repair {
                         to: self.config.members.name(from).clone(),
                         key: push.key,
                         version: newest.version.clone(),
@@ -400,24 +417,24 @@ impl QuorumCore {
         }
     }
 
-    fn on_durable(&mut self, now: Now, appended: u64, out: &mut Outgoing<'_>) {
-        while let Some(Settled { number, entry, waiters }) = self.log.settle_next(appended) {
+    fn on_durable(&mut self, now: StepTime, appended: u64, out: &mut StepOutput<'_>) {
+        while let Some(DurableRecord { number, entry, waiters }) = self.log.pop_durable(appended) {
             match entry {
-                Entry::Put { key, stored } => {
-                    out.trace(put_event(&key, &stored, false));
-                    self.replica.settle_put(number, &key, stored);
+                QuorumRecord::Put { key, stored } => {
+                    out.trace(put_trace_event(&key, &stored, false));
+                    self.replica.on_put_durable(number, &key, stored);
                     self.watch_tombstone(now, &key);
                 }
-                Entry::Hint { to, key, stored } => {
-                    out.trace(TraceEvent::HintStore { to, key, version: stored.version })
+                QuorumRecord::Hint { to, key, stored } => {
+                    out.trace(NodeTraceEvent::HintStore { to, key, version: stored.version })
                 }
-                Entry::HintEnd { to, key } => {
+                QuorumRecord::HintEnd { to, key } => {
                     if let Some(to) = self.config.members.index(&to) {
-                        self.hints.settle_end(number, to, &key);
+                        self.hints.on_removal_durable(number, to, &key);
                     }
                 }
-                Entry::Reap { key, version, fences } => {
-                    if self.replica.settle_reap(
+                QuorumRecord::Reap { key, version, fences } => {
+                    if self.replica.on_reap_durable(
                         number,
                         &key,
                         &version,
@@ -425,12 +442,12 @@ impl QuorumCore {
                         &self.config.members,
                     ) {
                         let replayed = false;
-                        out.trace(TraceEvent::Reap { key, version, replayed });
+                        out.trace(NodeTraceEvent::Reap { key, version, replayed });
                     }
                 }
-                Entry::Clock { ceiling } => {
-                    self.coordinator.versions.clock.settle(ceiling);
-                    self.coordinator.try_parked(now, out);
+                QuorumRecord::Clock { ceiling } => {
+                    self.coordinator.versions.clock.on_ceiling_durable(ceiling);
+                    self.coordinator.retry_parked_puts(now, out);
                 }
             }
             for waiter in waiters {
@@ -440,8 +457,8 @@ impl QuorumCore {
     }
 }
 
-fn put_event(key: &Text, stored: &Stored, replayed: bool) -> TraceEvent {
-    TraceEvent::Put {
+fn put_trace_event(key: &SharedStr, stored: &VersionedValue, replayed: bool) -> NodeTraceEvent {
+    NodeTraceEvent::Put {
         key: key.clone(),
         version: stored.version.clone(),
         value_id: value_id(stored.value.as_ref()),

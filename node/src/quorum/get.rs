@@ -7,60 +7,60 @@
 //! in time, the get restarts and asks every replica for values. That is equivalent to a get that
 //! used full reads from the start.
 
-use super::cell::Cell;
-use super::message::{OpId, QuorumMessage, Shown};
-use crate::bugs::{Bug, Planted};
-use crate::members::{NodeIndex, Text};
+use super::cell::SiblingSet;
+use super::message::{OpId, QuorumMessage, ReadResponse};
+use crate::bugs::{Bug, PlantedBug};
+use crate::members::{NodeIndex, SharedStr};
 
 /// One replica's reply to a get. It has no values if only a digest was requested.
 #[derive(Debug)]
-pub(super) struct Reply {
+pub(super) struct ReplicaReply {
     pub(super) from: NodeIndex,
-    pub(super) shown: Shown,
+    pub(super) response: ReadResponse,
 }
 
 /// The coordinator's next action after a get receives a reply.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum GetProgress {
     /// More replies are needed.
     Wait,
     /// Enough replies have arrived to determine the result.
     Decide,
     /// A digest does not match the value, so all replicas must be asked for values.
-    Disagree,
+    DigestMismatch,
 }
 
 /// The state of a get in progress.
 #[derive(Debug)]
-pub(super) struct Get {
-    pub(super) key: Text,
+pub(super) struct CoordinatedGet {
+    pub(super) key: SharedStr,
     homes: Vec<NodeIndex>,
     /// With digest reads, the one replica that is asked for the value; `None` if all are.
-    full: Option<NodeIndex>,
-    replies: Vec<Reply>,
+    value_replica: Option<NodeIndex>,
+    replies: Vec<ReplicaReply>,
     is_decided: bool,
-    merged: Cell,
+    merged: SiblingSet,
     /// Replicas that durably hold the result or superseding values: those that replied with it,
     /// plus those that acknowledged the write-back.
     holders: Vec<NodeIndex>,
     is_writing_back: bool,
-    planted: Planted,
+    planted: PlantedBug,
 }
 
-impl Get {
+impl CoordinatedGet {
     pub(super) fn new(
-        key: Text,
+        key: SharedStr,
         homes: Vec<NodeIndex>,
-        full: Option<NodeIndex>,
-        planted: Planted,
-    ) -> Get {
-        Get {
+        value_replica: Option<NodeIndex>,
+        planted: PlantedBug,
+    ) -> CoordinatedGet {
+        CoordinatedGet {
             key,
             homes,
-            full,
+            value_replica,
             replies: Vec::new(),
             is_decided: false,
-            merged: Cell::default(),
+            merged: SiblingSet::default(),
             holders: Vec::new(),
             is_writing_back: false,
             planted,
@@ -68,58 +68,65 @@ impl Get {
     }
 
     /// Records a replica's reply. Replies after the result is decided are ignored.
-    pub(super) fn on_reply(&mut self, from: NodeIndex, shown: Shown, r: usize) -> Step {
+    pub(super) fn on_reply(
+        &mut self,
+        from: NodeIndex,
+        response: ReadResponse,
+        r: usize,
+    ) -> GetProgress {
         let is_new =
             !self.replies.iter().any(|reply| reply.from == from) && self.homes.contains(&from);
         // If a value was requested, a reply without it answers an earlier request. Ignore it; the
         // request will be resent.
-        let is_answer = shown.has_values
-            || self.full.is_some_and(|full| {
-                full != from && (shown.checksum.is_some() || shown.cell.is_empty())
+        let is_answer = response.has_values
+            || self.value_replica.is_some_and(|full| {
+                full != from && (response.checksum.is_some() || response.cell.is_empty())
             });
         if self.is_decided || !is_new || !is_answer {
-            return Step::Wait;
+            return GetProgress::Wait;
         }
-        self.replies.push(Reply { from, shown });
+        self.replies.push(ReplicaReply { from, response });
         if self.replies.len() < r {
-            return Step::Wait;
+            return GetProgress::Wait;
         }
-        if self.full.is_none() {
-            self.decide();
-            return Step::Decide;
+        if self.value_replica.is_none() {
+            self.merge_replies();
+            return GetProgress::Decide;
         }
         let Some(full) = self
             .replies
             .iter()
-            .find(|reply| reply.shown.has_values && Some(reply.from) == self.full)
+            .find(|reply| reply.response.has_values && Some(reply.from) == self.value_replica)
         else {
-            return Step::Wait;
+            return GetProgress::Wait;
         };
-        let cell = &full.shown.cell;
-        if self.planted.has(Bug::Q18) || self.replies.iter().all(|reply| agrees(cell, &reply.shown))
+        let cell = &full.response.cell;
+        if self.planted.has(Bug::Q18)
+            || self.replies.iter().all(|reply| matches_digest(cell, &reply.response))
         {
-            self.decide();
-            return Step::Decide;
+            self.merge_replies();
+            return GetProgress::Decide;
         }
-        self.ask_all_for_values();
-        Step::Disagree
+        self.fall_back_to_full_read();
+        GetProgress::DigestMismatch
     }
 
-    fn decide(&mut self) {
+    fn merge_replies(&mut self) {
         self.is_decided = true;
         let counted = if self.planted.has(Bug::Q11) { 1 } else { self.replies.len() };
-        for reply in self.replies.iter().filter(|reply| reply.shown.has_values).take(counted) {
-            self.merged.merge_all(&reply.shown.cell);
+        for reply in self.replies.iter().filter(|reply| reply.response.has_values).take(counted) {
+            self.merged.merge_all(&reply.response.cell);
         }
         let versions = self.merged.versions();
-        let holds =
-            |reply: &&Reply| !versions.is_empty() && reply.shown.cell.versions() == versions;
+        let holds = |reply: &&ReplicaReply| {
+            !versions.is_empty() && reply.response.cell.versions() == versions
+        };
         self.holders = self.replies.iter().filter(holds).map(|reply| reply.from).collect();
     }
 
     /// Restarts an undecided digest read as a full read. Returns whether it did so.
-    pub(super) fn ask_all_for_values(&mut self) -> bool {
-        if self.is_decided || self.full.take().is_none() {
+    pub(super) fn fall_back_to_full_read(&mut self) -> bool {
+        if self.is_decided || self.value_replica.take().is_none() {
             return false;
         }
         self.replies.clear();
@@ -127,7 +134,7 @@ impl Get {
     }
 
     /// Starts the phase that writes the result to the replicas not known to hold it.
-    pub(super) fn write_back(&mut self) {
+    pub(super) fn start_write_back(&mut self) {
         self.is_writing_back = true;
     }
 
@@ -143,7 +150,7 @@ impl Get {
     }
 
     /// Returns the merged siblings of the replies.
-    pub(super) fn found(&self) -> &Cell {
+    pub(super) fn merged_result(&self) -> &SiblingSet {
         &self.merged
     }
 
@@ -153,7 +160,7 @@ impl Get {
     }
 
     /// Returns the accepted replies, in order of arrival.
-    pub(super) fn replies(&self) -> &[Reply] {
+    pub(super) fn replies(&self) -> &[ReplicaReply] {
         &self.replies
     }
 
@@ -163,34 +170,36 @@ impl Get {
     }
 
     /// Returns the requests for the replicas that have not responded in the current phase.
-    pub(super) fn calls(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
+    pub(super) fn outstanding_requests(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         if self.is_writing_back {
             let Some(message) = QuorumMessage::write(op, self.key.clone(), &self.merged) else {
                 return Vec::new();
             };
-            let open = self.homes.iter().filter(|home| !self.holders.contains(home));
-            return open.map(|home| (*home, message.clone())).collect();
+            let unanswered = self.homes.iter().filter(|home| !self.holders.contains(home));
+            return unanswered.map(|home| (*home, message.clone())).collect();
         }
-        let open =
+        let unanswered =
             self.homes.iter().filter(|home| !self.replies.iter().any(|reply| reply.from == **home));
-        open.map(|home| {
-            let value_wanted = self.full.is_none_or(|full| full == *home);
-            let read = QuorumMessage::Read {
-                op,
-                key: self.key.clone(),
-                value_wanted,
-                digest: !value_wanted,
-            };
-            (*home, read)
-        })
-        .collect()
+        unanswered
+            .map(|home| {
+                let value_wanted = self.value_replica.is_none_or(|full| full == *home);
+                let read = QuorumMessage::Read {
+                    op,
+                    key: self.key.clone(),
+                    value_wanted,
+                    digest: !value_wanted,
+                };
+                (*home, read)
+            })
+            .collect()
     }
 }
 
 /// Returns whether `cell` is consistent with a digest reply: it covers the reply's versions and, if
 /// the versions are identical, so is the checksum.
-fn agrees(cell: &Cell, shown: &Shown) -> bool {
-    let is_same = cell.versions() == shown.cell.versions();
-    let is_equal = shown.has_values || cell.is_empty() || shown.checksum == Some(cell.checksum());
-    cell.covers_all(&shown.cell) && (!is_same || is_equal)
+fn matches_digest(cell: &SiblingSet, response: &ReadResponse) -> bool {
+    let is_same = cell.versions() == response.cell.versions();
+    let is_equal =
+        response.has_values || cell.is_empty() || response.checksum == Some(cell.checksum());
+    cell.covers_all(&response.cell) && (!is_same || is_equal)
 }

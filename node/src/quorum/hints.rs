@@ -12,11 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use super::cell::{Cell, Stored};
-use super::log::Log;
-use super::outgoing::Outgoing;
-use super::record::Entry;
-use crate::members::{Members, NodeIndex, Text};
+use super::cell::{SiblingSet, VersionedValue};
+use super::log::PendingLog;
+use super::outgoing::StepOutput;
+use super::record::QuorumRecord;
+use crate::members::{MemberTable, NodeIndex, SharedStr};
 
 /// Maximum number of hints. Anti-entropy catches up a node that misses more writes than this.
 const HINTS_MAX: usize = 4096;
@@ -26,109 +26,116 @@ const BYTES_MAX: usize = 32 << 20;
 
 /// The hints that this node holds for other replicas, by target node and key.
 #[derive(Debug, Default)]
-pub(super) struct Hints {
-    kept: BTreeMap<(NodeIndex, Text), Hint>,
+pub(super) struct HintStore {
+    by_target: BTreeMap<(NodeIndex, SharedStr), Hint>,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Hint {
-    cell: Cell,
+    cell: SiblingSet,
     /// Number of the log record that removes the hint. The hint still counts as stored until that
     /// record is durable, because a crash would restore it.
-    ending: Option<u64>,
+    removal_record: Option<u64>,
 }
 
-impl Hints {
+impl HintStore {
     /// Restores a hint during log replay.
-    pub(super) fn load(&mut self, to: NodeIndex, key: Text, stored: Stored) {
+    pub(super) fn load(&mut self, to: NodeIndex, key: SharedStr, stored: VersionedValue) {
         self.merge(to, key, stored);
     }
 
     /// Applies a hint's removal during log replay.
-    pub(super) fn load_end(&mut self, to: NodeIndex, key: Text) {
+    pub(super) fn load_removal(&mut self, to: NodeIndex, key: SharedStr) {
         self.remove(to, key);
     }
 
     /// Stores and logs a hint for replica `to`. Returns false if the store is full or already
     /// covers the value.
-    pub(super) fn keep(
+    pub(super) fn store(
         &mut self,
         to: NodeIndex,
-        key: &Text,
-        stored: &Stored,
-        (members, log): (&Members, &mut Log),
-        out: &mut Outgoing<'_>,
+        key: &SharedStr,
+        stored: &VersionedValue,
+        (members, log): (&MemberTable, &mut PendingLog),
+        out: &mut StepOutput<'_>,
     ) -> bool {
-        let is_full = self.kept.len() >= HINTS_MAX
+        let is_full = self.by_target.len() >= HINTS_MAX
             || self.bytes + key.len() + stored.byte_count() > BYTES_MAX;
         if is_full || !self.merge(to, key.clone(), stored.clone()) {
             return false;
         }
-        let entry =
-            Entry::Hint { to: members.name(to).clone(), key: key.clone(), stored: stored.clone() };
+        let entry = QuorumRecord::Hint {
+            to: members.name(to).clone(),
+            key: key.clone(),
+            stored: stored.clone(),
+        };
         log.append(entry, out);
         true
     }
 
     /// Handles `to`'s acknowledgement of `cell`: logs the hint's removal, unless it has newer
     /// values by now.
-    pub(super) fn delivered(
+    pub(super) fn on_delivered(
         &mut self,
         to: NodeIndex,
-        key: &Text,
-        cell: &Cell,
-        (members, log): (&Members, &mut Log),
-        out: &mut Outgoing<'_>,
+        key: &SharedStr,
+        cell: &SiblingSet,
+        (members, log): (&MemberTable, &mut PendingLog),
+        out: &mut StepOutput<'_>,
     ) {
-        let Some(hint) = self.kept.get_mut(&(to, key.clone())) else {
+        let Some(hint) = self.by_target.get_mut(&(to, key.clone())) else {
             return;
         };
-        if hint.ending.is_none() && cell.covers_all(&hint.cell) {
+        if hint.removal_record.is_none() && cell.covers_all(&hint.cell) {
             let to = members.name(to).clone();
-            hint.ending = Some(log.append(Entry::HintEnd { to, key: key.clone() }, out));
+            hint.removal_record =
+                Some(log.append(QuorumRecord::HintEnd { to, key: key.clone() }, out));
         }
     }
 
     /// Drops a hint once its removal record `number` is durable.
-    pub(super) fn settle_end(&mut self, number: u64, to: NodeIndex, key: &Text) {
-        let is_over = |hint: &Hint| hint.ending == Some(number);
-        if self.kept.get(&(to, key.clone())).is_some_and(is_over) {
+    pub(super) fn on_removal_durable(&mut self, number: u64, to: NodeIndex, key: &SharedStr) {
+        let is_over = |hint: &Hint| hint.removal_record == Some(number);
+        if self.by_target.get(&(to, key.clone())).is_some_and(is_over) {
             self.remove(to, key.clone());
         }
     }
 
     /// Returns the hints that have not been delivered to `to`.
-    pub(super) fn due(&self, to: NodeIndex) -> impl Iterator<Item = (&Text, &Cell)> {
-        let range = (to, Text::from(""))..(NodeIndex(to.0 + 1), Text::from(""));
-        let due = self.kept.range(range).filter(|(_, hint)| hint.ending.is_none());
+    pub(super) fn undelivered(
+        &self,
+        to: NodeIndex,
+    ) -> impl Iterator<Item = (&SharedStr, &SiblingSet)> {
+        let range = (to, SharedStr::from(""))..(NodeIndex(to.0 + 1), SharedStr::from(""));
+        let due = self.by_target.range(range).filter(|(_, hint)| hint.removal_record.is_none());
         due.map(|((_, key), hint)| (key, &hint.cell))
     }
 
     /// Returns whether a hint for `key` is stored for any node.
-    pub(super) fn has(&self, key: &Text, members: &Members) -> bool {
-        members.indices().any(|to| self.kept.contains_key(&(to, key.clone())))
+    pub(super) fn contains_key(&self, key: &SharedStr, members: &MemberTable) -> bool {
+        members.indices().any(|to| self.by_target.contains_key(&(to, key.clone())))
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.kept.is_empty()
+        self.by_target.is_empty()
     }
 
-    fn merge(&mut self, to: NodeIndex, key: Text, stored: Stored) -> bool {
+    fn merge(&mut self, to: NodeIndex, key: SharedStr, stored: VersionedValue) -> bool {
         let key_bytes = key.len();
-        let hint = self.kept.entry((to, key)).or_default();
+        let hint = self.by_target.entry((to, key)).or_default();
         let before = if hint.cell.is_empty() { 0 } else { key_bytes + hint.cell.byte_count() };
         if !hint.cell.merge(stored) {
             return false;
         }
-        hint.ending = None;
+        hint.removal_record = None;
         self.bytes = self.bytes + key_bytes + hint.cell.byte_count() - before;
         true
     }
 
-    fn remove(&mut self, to: NodeIndex, key: Text) {
+    fn remove(&mut self, to: NodeIndex, key: SharedStr) {
         let bytes = key.len();
-        if let Some(hint) = self.kept.remove(&(to, key)) {
+        if let Some(hint) = self.by_target.remove(&(to, key)) {
             self.bytes -= bytes + hint.cell.byte_count();
         }
     }
@@ -138,46 +145,52 @@ impl Hints {
 mod tests {
     use std::collections::VecDeque;
 
-    use super::super::cell::tests::plain;
+    use super::super::cell::tests::ordered_value;
     use super::*;
 
     #[derive(Default)]
-    struct Bench {
-        hints: Hints,
-        log: Log,
+    struct HintFixture {
+        hints: HintStore,
+        log: PendingLog,
     }
 
-    impl Bench {
-        fn with<T>(
+    impl HintFixture {
+        fn run<T>(
             &mut self,
-            act: impl FnOnce(&mut Hints, (&Members, &mut Log), &mut Outgoing<'_>) -> T,
+            act: impl FnOnce(&mut HintStore, (&MemberTable, &mut PendingLog), &mut StepOutput<'_>) -> T,
         ) -> T {
             let (mut effects, mut to_self) = (Vec::new(), VecDeque::new());
             let mut out =
-                Outgoing { me: NodeIndex(0), effects: &mut effects, to_self: &mut to_self };
-            let members = Members::new(["n1", "n2", "n3"]).unwrap();
+                StepOutput { me: NodeIndex(0), effects: &mut effects, to_self: &mut to_self };
+            let members = MemberTable::new(["n1", "n2", "n3"]).unwrap();
             act(&mut self.hints, (&members, &mut self.log), &mut out)
         }
 
-        fn keep(&mut self, counter: u64) -> bool {
-            self.with(|hints, disk, out| {
-                hints.keep(NodeIndex(1), &"k".into(), &plain(counter), disk, out)
+        fn store(&mut self, counter: u64) -> bool {
+            self.run(|hints, disk, out| {
+                hints.store(NodeIndex(1), &"k".into(), &ordered_value(counter), disk, out)
             })
         }
 
-        fn delivered(&mut self, counter: u64) {
-            self.with(|hints, disk, out| {
-                hints.delivered(NodeIndex(1), &"k".into(), &Cell::of(plain(counter)), disk, out)
+        fn deliver(&mut self, counter: u64) {
+            self.run(|hints, disk, out| {
+                hints.on_delivered(
+                    NodeIndex(1),
+                    &"k".into(),
+                    &SiblingSet::from_value(ordered_value(counter)),
+                    disk,
+                    out,
+                )
             });
         }
 
-        fn is_kept(&self) -> bool {
-            self.hints.has(&"k".into(), &Members::new(["n1", "n2", "n3"]).unwrap())
+        fn is_stored(&self) -> bool {
+            self.hints.contains_key(&"k".into(), &MemberTable::new(["n1", "n2", "n3"]).unwrap())
         }
 
-        fn due(&self) -> Vec<u64> {
+        fn undelivered_counters(&self) -> Vec<u64> {
             self.hints
-                .due(NodeIndex(1))
+                .undelivered(NodeIndex(1))
                 .map(|(_, cell)| cell.newest().unwrap().version.counter)
                 .collect()
         }
@@ -185,44 +198,47 @@ mod tests {
 
     #[test]
     fn a_hint_is_kept_until_its_end_is_durable() {
-        let mut bench = Bench::default();
-        assert!(bench.keep(5));
-        assert!(!bench.keep(5) && !bench.keep(4), "it is kept already");
-        assert_eq!(bench.due(), [5]);
-        bench.delivered(5);
-        assert!(bench.due().is_empty() && bench.is_kept());
-        bench.hints.settle_end(2, NodeIndex(1), &"k".into());
-        assert!(!bench.is_kept() && bench.hints.is_empty());
-        assert_eq!(bench.hints.bytes, 0);
+        let mut fixture = HintFixture::default();
+        assert!(fixture.store(5));
+        assert!(!fixture.store(5) && !fixture.store(4), "it is kept already");
+        assert_eq!(fixture.undelivered_counters(), [5]);
+        fixture.deliver(5);
+        assert!(fixture.undelivered_counters().is_empty() && fixture.is_stored());
+        fixture.hints.on_removal_durable(2, NodeIndex(1), &"k".into());
+        assert!(!fixture.is_stored() && fixture.hints.is_empty());
+        assert_eq!(fixture.hints.bytes, 0);
     }
 
     #[test]
     fn a_newer_hint_outlives_the_delivery_of_the_older() {
-        let mut bench = Bench::default();
-        bench.keep(5);
-        bench.keep(7);
-        bench.delivered(5);
-        assert_eq!(bench.due(), [7]);
-        bench.delivered(7);
-        bench.keep(8);
-        bench.hints.settle_end(3, NodeIndex(1), &"k".into());
-        assert_eq!(bench.due(), [8], "the record that ended 7 does not end 8");
+        let mut fixture = HintFixture::default();
+        fixture.store(5);
+        fixture.store(7);
+        fixture.deliver(5);
+        assert_eq!(fixture.undelivered_counters(), [7]);
+        fixture.deliver(7);
+        fixture.store(8);
+        fixture.hints.on_removal_durable(3, NodeIndex(1), &"k".into());
+        assert_eq!(fixture.undelivered_counters(), [8], "the record that ended 7 does not end 8");
     }
 
     #[test]
     fn hints_are_bounded() {
-        let mut bench = Bench::default();
+        let mut fixture = HintFixture::default();
         for number in 0..HINTS_MAX {
-            let key: Text = format!("k{number}").into();
-            assert!(bench.with(|hints, disk, out| hints.keep(
+            let key: SharedStr = format!("k{number}").into();
+            assert!(fixture.run(|hints, disk, out| hints.store(
                 NodeIndex(2),
                 &key,
-                &plain(1),
+                &ordered_value(1),
                 disk,
                 out
             )));
         }
-        assert!(!bench.keep(1));
-        assert!(bench.due().is_empty(), "those of another node are not due here");
+        assert!(!fixture.store(1));
+        assert!(
+            fixture.undelivered_counters().is_empty(),
+            "those of another node are not due here"
+        );
     }
 }

@@ -3,55 +3,55 @@
 
 use std::collections::VecDeque;
 
-use super::outgoing::Outgoing;
-use super::record::{self, Entry};
-use super::replica::Waiter;
+use super::outgoing::StepOutput;
+use super::record::{self, QuorumRecord};
+use super::replica::AckWaiter;
 
 /// The records that this incarnation has appended but that are not yet durable.
 #[derive(Debug, Default)]
-pub(super) struct Log {
-    pending: VecDeque<Pending>,
+pub(super) struct PendingLog {
+    pending: VecDeque<PendingRecord>,
     /// Number of durable records; the front of `pending` is record `n_durable + 1`.
-    settled: u64,
+    n_durable: u64,
 }
 
 #[derive(Debug)]
-struct Pending {
-    entry: Entry,
-    waiters: Vec<Waiter>,
+struct PendingRecord {
+    entry: QuorumRecord,
+    waiters: Vec<AckWaiter>,
 }
 
 /// A log record that has become durable, with the acknowledgements that waited for it.
 #[derive(Debug)]
-pub(super) struct Settled {
+pub(super) struct DurableRecord {
     pub(super) number: u64,
-    pub(super) entry: Entry,
-    pub(super) waiters: Vec<Waiter>,
+    pub(super) entry: QuorumRecord,
+    pub(super) waiters: Vec<AckWaiter>,
 }
 
-impl Log {
+impl PendingLog {
     /// Appends a record to the log and returns its number.
-    pub(super) fn append(&mut self, entry: Entry, out: &mut Outgoing<'_>) -> u64 {
+    pub(super) fn append(&mut self, entry: QuorumRecord, out: &mut StepOutput<'_>) -> u64 {
         out.append(record::encode(&entry));
-        self.pending.push_back(Pending { entry, waiters: Vec::new() });
-        self.settled + self.pending.len() as u64
+        self.pending.push_back(PendingRecord { entry, waiters: Vec::new() });
+        self.n_durable + self.pending.len() as u64
     }
 
     /// Registers `waiter` for an acknowledgement once record `number`, which must still be pending,
     /// is durable.
-    pub(super) fn wait(&mut self, number: u64, waiter: Waiter) {
-        let place = usize::try_from(number - self.settled - 1).expect("the queue is in memory");
-        self.pending[place].waiters.push(waiter);
+    pub(super) fn add_waiter(&mut self, number: u64, waiter: AckWaiter) {
+        let index = usize::try_from(number - self.n_durable - 1).expect("the queue is in memory");
+        self.pending[index].waiters.push(waiter);
     }
 
     /// Removes and returns the oldest pending record if it is among the first `appended`, which are
     /// durable.
-    pub(super) fn settle_next(&mut self, appended: u64) -> Option<Settled> {
-        if self.settled >= appended {
+    pub(super) fn pop_durable(&mut self, appended: u64) -> Option<DurableRecord> {
+        if self.n_durable >= appended {
             return None;
         }
-        let Pending { entry, waiters } = self.pending.pop_front()?;
-        self.settled += 1;
-        Some(Settled { number: self.settled, entry, waiters })
+        let PendingRecord { entry, waiters } = self.pending.pop_front()?;
+        self.n_durable += 1;
+        Some(DurableRecord { number: self.n_durable, entry, waiters })
     }
 }

@@ -6,10 +6,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cell::{Cell, Stored};
-use crate::members::Text;
-use crate::vector::Vector;
-use crate::version::Version;
+use super::cell::{SiblingSet, VersionedValue};
+use crate::members::SharedStr;
+use crate::vector::VersionVector;
+use crate::version::ValueVersion;
 
 /// Identifies one operation of a coordinator. It includes the incarnation, so that a response to an
 /// earlier incarnation is never counted.
@@ -23,14 +23,14 @@ pub struct OpId {
 
 /// A value of a key, other than the newest, in a message. Only version vectors produce siblings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sibling {
+pub struct MessageSibling {
     /// The version of the value.
-    pub version: Version,
+    pub version: ValueVersion,
     /// The value; `None` for a tombstone, or if values were not requested.
-    pub value: Option<Text>,
+    pub value: Option<SharedStr>,
     /// The write's version vector.
-    #[serde(default, skip_serializing_if = "Vector::is_empty")]
-    pub vector: Vector,
+    #[serde(default, skip_serializing_if = "VersionVector::is_empty")]
+    pub vector: VersionVector,
 }
 
 /// A protocol message between two quorum nodes.
@@ -42,7 +42,7 @@ pub enum QuorumMessage {
         /// The coordinator's operation.
         op: OpId,
         /// The key to read.
-        key: Text,
+        key: SharedStr,
         /// Whether to return values; false if versions suffice.
         value_wanted: bool,
         /// Whether to return a checksum instead of the values.
@@ -54,18 +54,18 @@ pub enum QuorumMessage {
         /// The coordinator's operation.
         op: OpId,
         /// The newest durable version; `None` if the replica does not have the key.
-        version: Option<Version>,
+        version: Option<ValueVersion>,
         /// The newest value, if values were requested and the key is not deleted.
-        value: Option<Text>,
+        value: Option<SharedStr>,
         /// Whether values were requested and the newest version is a tombstone.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         deleted: bool,
         /// The version vector of the newest write.
-        #[serde(default, skip_serializing_if = "Vector::is_empty")]
-        vector: Vector,
+        #[serde(default, skip_serializing_if = "VersionVector::is_empty")]
+        vector: VersionVector,
         /// The values that are concurrent with the newest.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        siblings: Vec<Sibling>,
+        siblings: Vec<MessageSibling>,
         /// A checksum of all versions and values, if a digest was requested.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         checksum: Option<u32>,
@@ -79,17 +79,17 @@ pub enum QuorumMessage {
         /// The sender's operation.
         op: OpId,
         /// The key to write.
-        key: Text,
+        key: SharedStr,
         /// The newest version.
-        version: Version,
+        version: ValueVersion,
         /// The newest value; `None` deletes the key.
-        value: Option<Text>,
+        value: Option<SharedStr>,
         /// The version vector of the newest write.
-        #[serde(default, skip_serializing_if = "Vector::is_empty")]
-        vector: Vector,
+        #[serde(default, skip_serializing_if = "VersionVector::is_empty")]
+        vector: VersionVector,
         /// The values that are concurrent with the newest.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        siblings: Vec<Sibling>,
+        siblings: Vec<MessageSibling>,
     },
     /// Acknowledges that all values of a `Write`, or superseding ones, are durable.
     WriteReply {
@@ -99,16 +99,16 @@ pub enum QuorumMessage {
     /// Anti-entropy: lists the sender's versions of the keys in a range that both nodes replicate.
     Compare {
         /// Exclusive start of the key range; `None` if unbounded.
-        after: Option<Text>,
+        after: Option<SharedStr>,
         /// Inclusive end of the key range; `None` if unbounded.
-        until: Option<Text>,
+        until: Option<SharedStr>,
         /// The sender's keys with their versions, in key order.
-        held: Vec<(Text, Vec<Version>)>,
+        held: Vec<(SharedStr, Vec<ValueVersion>)>,
     },
     /// Anti-entropy: requests the receiver's values for some keys.
     Want {
         /// The keys for which the sender lacks versions.
-        keys: Vec<Text>,
+        keys: Vec<SharedStr>,
     },
     /// Before a tombstone is purged, asks a member which operations it has started and finished,
     /// and whether it holds a hint for the key.
@@ -116,7 +116,7 @@ pub enum QuorumMessage {
         /// The reaper's operation.
         op: OpId,
         /// The key whose tombstone is to be purged.
-        key: Text,
+        key: SharedStr,
     },
     /// The response to `Fence`.
     FenceReply {
@@ -133,11 +133,11 @@ pub enum QuorumMessage {
     /// reject writes from operations up to the fences.
     Reap {
         /// The deleted key.
-        key: Text,
+        key: SharedStr,
         /// The tombstone's version.
-        version: Version,
+        version: ValueVersion,
         /// For each member, the last operation from which an older value could still arrive.
-        fences: Vec<(Text, OpId)>,
+        fences: Vec<(SharedStr, OpId)>,
     },
 }
 
@@ -147,9 +147,9 @@ fn is_zero(number: &u64) -> bool {
 
 /// A replica's response to a read, decoded from a `ReadReply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct ReadResponse {
     /// The replica's siblings; their values are omitted unless `has_values`.
-    pub(super) cell: Cell,
+    pub(super) cell: SiblingSet,
     pub(super) has_values: bool,
     pub(super) checksum: Option<u32>,
     pub(super) floor: u64,
@@ -157,7 +157,7 @@ pub(super) struct Shown {
 
 /// How much a read asks a replica to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum ReadDetail {
     Versions,
     Digest,
     Values,
@@ -165,38 +165,38 @@ pub(super) enum Part {
 
 impl QuorumMessage {
     /// Builds a `Write` message with all siblings of `cell`; `None` if it is empty.
-    pub(super) fn write(op: OpId, key: Text, cell: &Cell) -> Option<QuorumMessage> {
-        let Stored { version, value, vector } = cell.newest()?.clone();
-        let siblings = siblings(cell, true);
+    pub(super) fn write(op: OpId, key: SharedStr, cell: &SiblingSet) -> Option<QuorumMessage> {
+        let VersionedValue { version, value, vector } = cell.newest()?.clone();
+        let siblings = older_siblings(cell, true);
         Some(QuorumMessage::Write { op, key, version, value, vector, siblings })
     }
 
     /// Builds the response to a `Read` from the replica's siblings of the key.
     pub(super) fn read_reply(
         op: OpId,
-        cell: Option<&Cell>,
-        part: Part,
+        cell: Option<&SiblingSet>,
+        detail: ReadDetail,
         floor: u64,
     ) -> QuorumMessage {
-        let has_values = part == Part::Values;
-        let newest = cell.and_then(Cell::newest);
+        let has_values = detail == ReadDetail::Values;
+        let newest = cell.and_then(SiblingSet::newest);
         QuorumMessage::ReadReply {
             op,
             version: newest.map(|newest| newest.version.clone()),
             value: newest.filter(|_| has_values).and_then(|newest| newest.value.clone()),
             deleted: has_values && newest.is_some_and(|newest| newest.value.is_none()),
             vector: newest.map(|newest| newest.vector.clone()).unwrap_or_default(),
-            siblings: cell.map(|cell| siblings(cell, has_values)).unwrap_or_default(),
-            checksum: cell.filter(|_| part == Part::Digest).map(Cell::checksum),
+            siblings: cell.map(|cell| older_siblings(cell, has_values)).unwrap_or_default(),
+            checksum: cell.filter(|_| detail == ReadDetail::Digest).map(SiblingSet::checksum),
             floor,
         }
     }
 }
 
-fn siblings(cell: &Cell, has_values: bool) -> Vec<Sibling> {
+fn older_siblings(cell: &SiblingSet, has_values: bool) -> Vec<MessageSibling> {
     let others = cell.iter().rev().skip(1);
     others
-        .map(|Stored { version, value, vector }| Sibling {
+        .map(|VersionedValue { version, value, vector }| MessageSibling {
             version: version.clone(),
             value: value.clone().filter(|_| has_values),
             vector: vector.clone(),
@@ -205,15 +205,15 @@ fn siblings(cell: &Cell, has_values: bool) -> Vec<Sibling> {
 }
 
 /// Rebuilds a sibling set from the fields of a message.
-pub(super) fn cell_of(
-    version: Version,
-    value: Option<Text>,
-    vector: Vector,
-    siblings: Vec<Sibling>,
-) -> Cell {
-    let mut cell = Cell::of(Stored { version, value, vector });
-    for Sibling { version, value, vector } in siblings {
-        cell.merge(Stored { version, value, vector });
+pub(super) fn sibling_set_from_wire(
+    version: ValueVersion,
+    value: Option<SharedStr>,
+    vector: VersionVector,
+    siblings: Vec<MessageSibling>,
+) -> SiblingSet {
+    let mut cell = SiblingSet::from_value(VersionedValue { version, value, vector });
+    for MessageSibling { version, value, vector } in siblings {
+        cell.merge(VersionedValue { version, value, vector });
     }
     cell
 }

@@ -40,7 +40,14 @@ mod replica;
 mod version_source;
 mod work;
 
-pub use cell::{Cell, Stored};
-pub use config::{QuorumConfig, Reaping, Upkeep, VersionScheme};
+pub use cell::{SiblingSet, VersionedValue};
+pub use config::{MaintenanceConfig, QuorumConfig, TombstonePolicy, VersioningScheme};
 pub use core::QuorumCore;
-pub use message::{OpId, QuorumMessage, Sibling};
+pub use message::{MessageSibling, OpId, QuorumMessage};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    MaintenanceConfig as Upkeep, MessageSibling as Sibling, SiblingSet as Cell,
+    TombstonePolicy as Reaping, VersionedValue as Stored, VersioningScheme as VersionScheme,
+};

@@ -2,53 +2,62 @@
 //! higher one, sends the value to all replicas and counts durable acknowledgements. A delete writes
 //! a tombstone, which is versioned like any value.
 
-use super::cell::{Cell, Stored};
-use super::message::{OpId, QuorumMessage, Shown};
-use super::version_source::Seen;
-use crate::members::{NodeIndex, Text};
-use crate::vector::Vector;
-use crate::version::Version;
+use super::cell::{SiblingSet, VersionedValue};
+use super::message::{OpId, QuorumMessage, ReadResponse};
+use super::version_source::ObservedVersions;
+use crate::members::{NodeIndex, SharedStr};
+use crate::vector::VersionVector;
+use crate::version::ValueVersion;
 
 /// The state of a put or delete in progress.
 #[derive(Debug)]
-pub(super) struct Put {
-    pub(super) key: Text,
+pub(super) struct CoordinatedPut {
+    pub(super) key: SharedStr,
     /// The value to write; `None` for a delete.
-    pub(super) value: Option<Text>,
+    pub(super) value: Option<SharedStr>,
     homes: Vec<NodeIndex>,
-    stage: Stage,
+    stage: PutPhase,
 }
 
 /// The phase of a put. No replica can hold the value before the second phase, so a failure until
 /// then is definite.
 #[derive(Debug)]
-enum Stage {
-    Versions { answered: Vec<NodeIndex>, seen: Seen },
-    Acknowledgements { cell: Cell, version: Version, acks: Vec<NodeIndex> },
+enum PutPhase {
+    Versions { answered: Vec<NodeIndex>, seen: ObservedVersions },
+    Acknowledgements { cell: SiblingSet, version: ValueVersion, acks: Vec<NodeIndex> },
 }
 
-impl Put {
-    pub(super) fn new(key: Text, value: Option<Text>, homes: Vec<NodeIndex>) -> Put {
-        Put {
+impl CoordinatedPut {
+    pub(super) fn new(
+        key: SharedStr,
+        value: Option<SharedStr>,
+        homes: Vec<NodeIndex>,
+    ) -> CoordinatedPut {
+        CoordinatedPut {
             key,
             value,
             homes,
-            stage: Stage::Versions { answered: Vec::new(), seen: Seen::default() },
+            stage: PutPhase::Versions { answered: Vec::new(), seen: ObservedVersions::default() },
         }
     }
 
     /// Records a replica's response to the version read. Returns true once `majority` replicas have
     /// responded.
-    pub(super) fn on_version(&mut self, from: NodeIndex, shown: &Shown, majority: usize) -> bool {
-        let Stage::Versions { answered, seen } = &mut self.stage else {
+    pub(super) fn on_version_reply(
+        &mut self,
+        from: NodeIndex,
+        response: &ReadResponse,
+        majority: usize,
+    ) -> bool {
+        let PutPhase::Versions { answered, seen } = &mut self.stage else {
             return false;
         };
         if answered.contains(&from) || !self.homes.contains(&from) {
             return false;
         }
         answered.push(from);
-        seen.counter = seen.counter.max(shown.floor);
-        for Stored { version, vector, .. } in shown.cell.iter() {
+        seen.counter = seen.counter.max(response.floor);
+        for VersionedValue { version, vector, .. } in response.cell.iter() {
             seen.counter = seen.counter.max(version.counter);
             seen.vector.join(vector);
         }
@@ -56,26 +65,30 @@ impl Put {
     }
 
     /// Returns the highest counter and the joined version vector from the version read.
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn observed_versions(&self) -> ObservedVersions {
         match &self.stage {
-            Stage::Versions { seen, .. } => seen.clone(),
-            Stage::Acknowledgements { .. } => Seen::default(),
+            PutPhase::Versions { seen, .. } => seen.clone(),
+            PutPhase::Acknowledgements { .. } => ObservedVersions::default(),
         }
     }
 
     /// Assigns the put's version, which never changes, and enters the write phase.
-    pub(super) fn assign(&mut self, version: Version, vector: Vector) {
+    pub(super) fn assign_version(&mut self, version: ValueVersion, vector: VersionVector) {
         assert!(
-            matches!(self.stage, Stage::Versions { .. }),
+            matches!(self.stage, PutPhase::Versions { .. }),
             "a put must be assigned only one version"
         );
-        let cell = Cell::of(Stored { version: version.clone(), value: self.value.clone(), vector });
-        self.stage = Stage::Acknowledgements { cell, version, acks: Vec::new() };
+        let cell = SiblingSet::from_value(VersionedValue {
+            version: version.clone(),
+            value: self.value.clone(),
+            vector,
+        });
+        self.stage = PutPhase::Acknowledgements { cell, version, acks: Vec::new() };
     }
 
     /// Records an acknowledgement. Returns true once W replicas have acknowledged.
     pub(super) fn on_ack(&mut self, from: NodeIndex, w: usize) -> bool {
-        let Stage::Acknowledgements { acks, .. } = &mut self.stage else {
+        let PutPhase::Acknowledgements { acks, .. } = &mut self.stage else {
             return false;
         };
         if !acks.contains(&from) && self.homes.contains(&from) {
@@ -85,27 +98,27 @@ impl Put {
     }
 
     /// Returns the assigned version; `None` while the value cannot have left this node.
-    pub(super) fn version(&self) -> Option<&Version> {
+    pub(super) fn version(&self) -> Option<&ValueVersion> {
         match &self.stage {
-            Stage::Versions { .. } => None,
-            Stage::Acknowledgements { version, .. } => Some(version),
+            PutPhase::Versions { .. } => None,
+            PutPhase::Acknowledgements { version, .. } => Some(version),
         }
     }
 
     /// Returns the replicas that have acknowledged the write.
     pub(super) fn acks(&self) -> &[NodeIndex] {
         match &self.stage {
-            Stage::Versions { .. } => &[],
-            Stage::Acknowledgements { acks, .. } => acks,
+            PutPhase::Versions { .. } => &[],
+            PutPhase::Acknowledgements { acks, .. } => acks,
         }
     }
 
     /// Returns the written value and the home replicas that have not acknowledged it; `None` before
     /// the write phase.
-    pub(super) fn missing(&self) -> Option<(&Cell, Vec<NodeIndex>)> {
+    pub(super) fn unacknowledged(&self) -> Option<(&SiblingSet, Vec<NodeIndex>)> {
         match &self.stage {
-            Stage::Versions { .. } => None,
-            Stage::Acknowledgements { cell, acks, .. } => Some((
+            PutPhase::Versions { .. } => None,
+            PutPhase::Acknowledgements { cell, acks, .. } => Some((
                 cell,
                 self.homes.iter().copied().filter(|home| !acks.contains(home)).collect(),
             )),
@@ -114,9 +127,9 @@ impl Put {
 
     /// Returns the requests for the replicas that have not responded in the current phase. Retries
     /// are identical, because the version never changes.
-    pub(super) fn calls(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
+    pub(super) fn outstanding_requests(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         let (answered, message) = match &self.stage {
-            Stage::Versions { answered, .. } => {
+            PutPhase::Versions { answered, .. } => {
                 let read = QuorumMessage::Read {
                     op,
                     key: self.key.clone(),
@@ -125,13 +138,13 @@ impl Put {
                 };
                 (answered, Some(read))
             }
-            Stage::Acknowledgements { cell, acks, .. } => {
+            PutPhase::Acknowledgements { cell, acks, .. } => {
                 (acks, QuorumMessage::write(op, self.key.clone(), cell))
             }
         };
-        let open = self.homes.iter().copied().filter(|home| !answered.contains(home));
+        let unanswered = self.homes.iter().copied().filter(|home| !answered.contains(home));
         message
-            .map(|message| open.map(|home| (home, message.clone())).collect())
+            .map(|message| unanswered.map(|home| (home, message.clone())).collect())
             .unwrap_or_default()
     }
 }

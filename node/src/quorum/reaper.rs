@@ -39,136 +39,139 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cell::Cell;
+use super::cell::SiblingSet;
 use super::message::{OpId, QuorumMessage};
-use super::outgoing::Outgoing;
-use crate::members::{Members, NodeIndex, Text};
-use crate::version::Version;
+use super::outgoing::StepOutput;
+use crate::members::{MemberTable, NodeIndex, SharedStr};
+use crate::version::ValueVersion;
 
 /// Maximum number of concurrent purges. While a node is unreachable, each purge resends its
 /// requests every call timeout.
-const OPEN_MAX: usize = 16;
+const ACTIVE_PURGES_MAX: usize = 16;
 
 /// Schedules and runs the purging of the tombstones for which this node is responsible.
 #[derive(Debug)]
-pub(super) struct Reaper {
+pub(super) struct TombstoneReaper {
     reap_after_ns: u64,
     call_timeout_ns: u64,
     /// Scheduled tombstones, as (time when due, key).
-    waiting: BTreeSet<(u64, Text)>,
-    open: BTreeMap<Text, Reaping>,
+    waiting: BTreeSet<(u64, SharedStr)>,
+    active: BTreeMap<SharedStr, TombstonePurge>,
     /// The key of each active purge, by operation number.
-    by_number: BTreeMap<u64, Text>,
+    by_number: BTreeMap<u64, SharedStr>,
 }
 
 /// The state of one tombstone's purge protocol.
 #[derive(Debug)]
-struct Reaping {
-    cell: Cell,
-    version: Version,
+struct TombstonePurge {
+    cell: SiblingSet,
+    version: ValueVersion,
     homes: Vec<NodeIndex>,
     number: u64,
-    calls_end_ns: u64,
-    stage: Stage,
+    retry_at_ns: u64,
+    stage: PurgePhase,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum PurgePhase {
     /// Step 1: the home replicas that have acknowledged the tombstone.
     Holders(Vec<NodeIndex>),
     /// Step 2: each responding member's fence, and whether that member is ready for the purge.
     Fences(BTreeMap<NodeIndex, (OpId, bool)>),
 }
 
-impl Reaper {
-    pub(super) fn new(reap_after_ns: u64, call_timeout_ns: u64) -> Reaper {
-        Reaper {
+impl TombstoneReaper {
+    pub(super) fn new(reap_after_ns: u64, call_timeout_ns: u64) -> TombstoneReaper {
+        TombstoneReaper {
             reap_after_ns,
             call_timeout_ns,
             waiting: BTreeSet::new(),
-            open: BTreeMap::new(),
+            active: BTreeMap::new(),
             by_number: BTreeMap::new(),
         }
     }
 
     /// Schedules a newly durable tombstone for purging once it is old enough.
-    pub(super) fn watch(&mut self, mono_ns: u64, key: &Text) {
+    pub(super) fn schedule(&mut self, mono_ns: u64, key: &SharedStr) {
         self.waiting.insert((mono_ns.saturating_add(self.reap_after_ns), key.clone()));
     }
 
     pub(super) fn wake_at_ns(&self) -> Option<u64> {
-        let waiting =
-            self.waiting.first().map(|(at_ns, _)| *at_ns).filter(|_| self.open.len() < OPEN_MAX);
-        let open = self.open.values().map(|reaping| reaping.calls_end_ns).min();
+        let waiting = self
+            .waiting
+            .first()
+            .map(|(at_ns, _)| *at_ns)
+            .filter(|_| self.active.len() < ACTIVE_PURGES_MAX);
+        let open = self.active.values().map(|purge| purge.retry_at_ns).min();
         waiting.into_iter().chain(open).min()
     }
 
     /// Removes and returns the next key whose tombstone is due, unless too many purges are active.
-    pub(super) fn next_due(&mut self, mono_ns: u64) -> Option<Text> {
-        if self.open.len() >= OPEN_MAX || self.waiting.first()?.0 > mono_ns {
+    pub(super) fn pop_due(&mut self, mono_ns: u64) -> Option<SharedStr> {
+        if self.active.len() >= ACTIVE_PURGES_MAX || self.waiting.first()?.0 > mono_ns {
             return None;
         }
         self.waiting.pop_first().map(|(_, key)| key)
     }
 
     /// Starts the purge protocol for a tombstone, unless its key is already being purged.
-    pub(super) fn begin(
+    pub(super) fn start_purge(
         &mut self,
         mono_ns: u64,
-        key: &Text,
-        cell: &Cell,
+        key: &SharedStr,
+        cell: &SiblingSet,
         homes: Vec<NodeIndex>,
         op: OpId,
-        out: &mut Outgoing<'_>,
+        out: &mut StepOutput<'_>,
     ) {
-        let Some(tombstone) = cell.tombstone().filter(|_| !self.open.contains_key(key)) else {
+        let Some(tombstone) = cell.tombstone().filter(|_| !self.active.contains_key(key)) else {
             return;
         };
-        let reaping = Reaping {
+        let purge = TombstonePurge {
             cell: cell.clone(),
             version: tombstone.version.clone(),
             homes,
             number: op.number,
-            calls_end_ns: mono_ns.saturating_add(self.call_timeout_ns),
-            stage: Stage::Holders(Vec::new()),
+            retry_at_ns: mono_ns.saturating_add(self.call_timeout_ns),
+            stage: PurgePhase::Holders(Vec::new()),
         };
-        reaping.call(key, op, out);
+        purge.send_tombstone(key, op, out);
         self.by_number.insert(op.number, key.clone());
-        self.open.insert(key.clone(), reaping);
+        self.active.insert(key.clone(), purge);
     }
 
     /// Records that a replica holds the tombstone or a superseding value. Starts fencing once all
     /// do.
-    pub(super) fn on_held(
+    pub(super) fn on_tombstone_ack(
         &mut self,
         from: NodeIndex,
         op: OpId,
-        members: &Members,
-        out: &mut Outgoing<'_>,
+        members: &MemberTable,
+        out: &mut StepOutput<'_>,
     ) {
-        let Some((key, reaping)) = self.find(op.number) else { return };
-        let Stage::Holders(holders) = &mut reaping.stage else { return };
-        if reaping.homes.contains(&from) && !holders.contains(&from) {
+        let Some((key, purge)) = self.purge_by_number(op.number) else { return };
+        let PurgePhase::Holders(holders) = &mut purge.stage else { return };
+        if purge.homes.contains(&from) && !holders.contains(&from) {
             holders.push(from);
         }
-        if holders.len() == reaping.homes.len() {
-            reaping.stage = Stage::Fences(BTreeMap::new());
-            reaping.call_all(key, op, members, out);
+        if holders.len() == purge.homes.len() {
+            purge.stage = PurgePhase::Fences(BTreeMap::new());
+            purge.send_fence_requests(key, op, members, out);
         }
     }
 
     /// Records a member's response to a fence request. Once all members are ready, tells the home
     /// replicas to purge.
-    pub(super) fn on_fence(
+    pub(super) fn on_fence_reply(
         &mut self,
         from: NodeIndex,
         op: OpId,
         (last, closed, hinted): (OpId, OpId, bool),
-        members: &Members,
-        out: &mut Outgoing<'_>,
+        members: &MemberTable,
+        out: &mut StepOutput<'_>,
     ) {
-        let Some((key, reaping)) = self.find(op.number) else { return };
-        let Stage::Fences(fences) = &mut reaping.stage else { return };
+        let Some((key, purge)) = self.purge_by_number(op.number) else { return };
+        let PurgePhase::Fences(fences) = &mut purge.stage else { return };
         let (fence, is_ready) = fences.entry(from).or_insert((last, false));
         *is_ready |= closed >= *fence && !hinted;
         if fences.len() < members.count() || !fences.values().all(|(_, is_ready)| *is_ready) {
@@ -176,65 +179,64 @@ impl Reaper {
         }
         let message = QuorumMessage::Reap {
             key: key.clone(),
-            version: reaping.version.clone(),
+            version: purge.version.clone(),
             fences: fences
                 .iter()
                 .map(|(node, (fence, _))| (members.name(*node).clone(), *fence))
                 .collect(),
         };
-        for home in &reaping.homes {
+        for home in &purge.homes {
             out.send(*home, message.clone());
         }
-        self.end(op.number);
+        self.finish_purge(op.number);
     }
 
     /// Resends timed-out requests under a new operation ID, so that another key's fence cannot
     /// reject them. Abandons a purge if `read_local` shows that the tombstone was replaced.
-    pub(super) fn keep_time(
+    pub(super) fn retry_timed_out(
         &mut self,
         mono_ns: u64,
-        members: &Members,
-        holds: impl Fn(&Text) -> Option<Cell>,
+        members: &MemberTable,
+        read_local: impl Fn(&SharedStr) -> Option<SiblingSet>,
         mut next_op: impl FnMut() -> OpId,
-        out: &mut Outgoing<'_>,
+        out: &mut StepOutput<'_>,
     ) {
-        let is_due = |reaping: &&Reaping| reaping.calls_end_ns <= mono_ns;
-        let due: Vec<u64> =
-            self.open.values().filter(is_due).map(|reaping| reaping.number).collect();
+        let is_due = |purge: &&TombstonePurge| purge.retry_at_ns <= mono_ns;
+        let due: Vec<u64> = self.active.values().filter(is_due).map(|purge| purge.number).collect();
         for number in due {
             let Some(key) = self.by_number.remove(&number) else { continue };
-            let Some(mut reaping) = self.open.remove(&key) else { continue };
-            if holds(&key).as_ref() != Some(&reaping.cell) {
+            let Some(mut purge) = self.active.remove(&key) else { continue };
+            if read_local(&key).as_ref() != Some(&purge.cell) {
                 continue;
             }
             let op = next_op();
-            reaping.number = op.number;
-            reaping.calls_end_ns = mono_ns.saturating_add(self.call_timeout_ns);
-            match &reaping.stage {
-                Stage::Holders(_) => reaping.call(&key, op, out),
-                Stage::Fences(_) => reaping.call_all(&key, op, members, out),
+            purge.number = op.number;
+            purge.retry_at_ns = mono_ns.saturating_add(self.call_timeout_ns);
+            match &purge.stage {
+                PurgePhase::Holders(_) => purge.send_tombstone(&key, op, out),
+                PurgePhase::Fences(_) => purge.send_fence_requests(&key, op, members, out),
             }
             self.by_number.insert(op.number, key.clone());
-            self.open.insert(key, reaping);
+            self.active.insert(key, purge);
         }
     }
 
-    fn find(&mut self, number: u64) -> Option<(&Text, &mut Reaping)> {
+    fn purge_by_number(&mut self, number: u64) -> Option<(&SharedStr, &mut TombstonePurge)> {
         let key = self.by_number.get(&number)?;
-        Some((key, self.open.get_mut(key)?))
+        Some((key, self.active.get_mut(key)?))
     }
 
-    fn end(&mut self, number: u64) {
+    fn finish_purge(&mut self, number: u64) {
         if let Some(key) = self.by_number.remove(&number) {
-            self.open.remove(&key);
+            self.active.remove(&key);
         }
     }
 }
 
-impl Reaping {
+impl TombstonePurge {
     /// Step 1: sends the tombstone to the home replicas that have not acknowledged it.
-    fn call(&self, key: &Text, op: OpId, out: &mut Outgoing<'_>) {
-        let Stage::Holders(holders) = &self.stage else { return };
+    fn send_tombstone(&self, key: &SharedStr, op: OpId, out: &mut StepOutput<'_>) {
+        let PurgePhase::Holders(holders) = &self.stage else { return };
         for home in self.homes.iter().filter(|home| !holders.contains(home)) {
             if let Some(message) = QuorumMessage::write(op, key.clone(), &self.cell) {
                 out.send(*home, message);
@@ -243,8 +245,14 @@ impl Reaping {
     }
 
     /// Step 2: sends a fence request to the members that are not ready.
-    fn call_all(&self, key: &Text, op: OpId, members: &Members, out: &mut Outgoing<'_>) {
-        let Stage::Fences(fences) = &self.stage else { return };
+    fn send_fence_requests(
+        &self,
+        key: &SharedStr,
+        op: OpId,
+        members: &MemberTable,
+        out: &mut StepOutput<'_>,
+    ) {
+        let PurgePhase::Fences(fences) = &self.stage else { return };
         for member in members.indices() {
             if fences.get(&member).is_none_or(|(_, is_ready)| !is_ready) {
                 let key = key.clone();

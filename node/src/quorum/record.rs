@@ -6,39 +6,39 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cell::Stored;
+use super::cell::VersionedValue;
 use super::message::OpId;
-use crate::members::Text;
+use crate::members::SharedStr;
 use crate::message::{FORMAT_VERSION, is_readable};
-use crate::vector::Vector;
-use crate::version::Version;
+use crate::vector::VersionVector;
+use crate::version::ValueVersion;
 
 /// A decoded log record of the quorum store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Entry {
+pub(super) enum QuorumRecord {
     /// The local replica stores a value or tombstone.
-    Put { key: Text, stored: Stored },
+    Put { key: SharedStr, stored: VersionedValue },
     /// A hint is stored for a replica that did not acknowledge the write.
-    Hint { to: Text, key: Text, stored: Stored },
+    Hint { to: SharedStr, key: SharedStr, stored: VersionedValue },
     /// All hints for this node and key have been delivered.
-    HintEnd { to: Text, key: Text },
+    HintEnd { to: SharedStr, key: SharedStr },
     /// A tombstone is purged, and writes from operations up to the fences are rejected.
-    Reap { key: Text, version: Version, fences: Vec<(Text, OpId)> },
+    Reap { key: SharedStr, version: ValueVersion, fences: Vec<(SharedStr, OpId)> },
     /// The upper bound on the hybrid clock's timestamps, in ns.
     Clock { ceiling: u64 },
 }
 
 #[derive(Serialize)]
-struct Record {
+struct RecordEnvelope {
     v: u32,
     #[serde(flatten)]
-    body: Body,
+    body: QuorumRecordBody,
 }
 
 /// The encoded content of a record: one of these fields, next to the format version.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Body {
+enum QuorumRecordBody {
     Put(PutRecord),
     Delete(DeleteRecord),
     Hint(HintRecord),
@@ -49,42 +49,42 @@ enum Body {
 
 #[derive(Serialize, Deserialize)]
 struct PutRecord {
-    key: Text,
-    version: Version,
-    value: Text,
-    #[serde(default, skip_serializing_if = "Vector::is_empty")]
-    vector: Vector,
+    key: SharedStr,
+    version: ValueVersion,
+    value: SharedStr,
+    #[serde(default, skip_serializing_if = "VersionVector::is_empty")]
+    vector: VersionVector,
 }
 
 #[derive(Serialize, Deserialize)]
 struct DeleteRecord {
-    key: Text,
-    version: Version,
-    #[serde(default, skip_serializing_if = "Vector::is_empty")]
-    vector: Vector,
+    key: SharedStr,
+    version: ValueVersion,
+    #[serde(default, skip_serializing_if = "VersionVector::is_empty")]
+    vector: VersionVector,
 }
 
 #[derive(Serialize, Deserialize)]
 struct HintRecord {
-    to: Text,
-    key: Text,
-    version: Version,
-    value: Option<Text>,
-    #[serde(default, skip_serializing_if = "Vector::is_empty")]
-    vector: Vector,
+    to: SharedStr,
+    key: SharedStr,
+    version: ValueVersion,
+    value: Option<SharedStr>,
+    #[serde(default, skip_serializing_if = "VersionVector::is_empty")]
+    vector: VersionVector,
 }
 
 #[derive(Serialize, Deserialize)]
 struct HintEndRecord {
-    to: Text,
-    key: Text,
+    to: SharedStr,
+    key: SharedStr,
 }
 
 #[derive(Serialize, Deserialize)]
 struct ReapRecord {
-    key: Text,
-    version: Version,
-    fences: Vec<(Text, OpId)>,
+    key: SharedStr,
+    version: ValueVersion,
+    fences: Vec<(SharedStr, OpId)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -93,28 +93,30 @@ struct ClockRecord {
 }
 
 /// Encodes a record as JSON, in the current format version.
-pub(super) fn encode(entry: &Entry) -> Vec<u8> {
-    let body = body_of(entry.clone());
-    serde_json::to_vec(&Record { v: FORMAT_VERSION, body })
+pub(super) fn encode(entry: &QuorumRecord) -> Vec<u8> {
+    let body = record_to_body(entry.clone());
+    serde_json::to_vec(&RecordEnvelope { v: FORMAT_VERSION, body })
         .expect("plain data and a Vec takes every write")
 }
 
-fn body_of(entry: Entry) -> Body {
+fn record_to_body(entry: QuorumRecord) -> QuorumRecordBody {
     match entry {
-        Entry::Put { key, stored } => {
-            let Stored { version, value, vector } = stored;
+        QuorumRecord::Put { key, stored } => {
+            let VersionedValue { version, value, vector } = stored;
             match value {
-                Some(value) => Body::Put(PutRecord { key, version, value, vector }),
-                None => Body::Delete(DeleteRecord { key, version, vector }),
+                Some(value) => QuorumRecordBody::Put(PutRecord { key, version, value, vector }),
+                None => QuorumRecordBody::Delete(DeleteRecord { key, version, vector }),
             }
         }
-        Entry::Hint { to, key, stored } => {
-            let Stored { version, value, vector } = stored;
-            Body::Hint(HintRecord { to, key, version, value, vector })
+        QuorumRecord::Hint { to, key, stored } => {
+            let VersionedValue { version, value, vector } = stored;
+            QuorumRecordBody::Hint(HintRecord { to, key, version, value, vector })
         }
-        Entry::HintEnd { to, key } => Body::HintEnd(HintEndRecord { to, key }),
-        Entry::Reap { key, version, fences } => Body::Reap(ReapRecord { key, version, fences }),
-        Entry::Clock { ceiling } => Body::Clock(ClockRecord { ceiling }),
+        QuorumRecord::HintEnd { to, key } => QuorumRecordBody::HintEnd(HintEndRecord { to, key }),
+        QuorumRecord::Reap { key, version, fences } => {
+            QuorumRecordBody::Reap(ReapRecord { key, version, fences })
+        }
+        QuorumRecord::Clock { ceiling } => QuorumRecordBody::Clock(ClockRecord { ceiling }),
     }
 }
 
@@ -122,9 +124,9 @@ fn body_of(entry: Entry) -> Body {
 ///
 /// # Errors
 /// A message if the bytes are not a known record in a supported format version.
-pub(super) fn decode(bytes: &[u8]) -> Result<Entry, String> {
+pub(super) fn decode(bytes: &[u8]) -> Result<QuorumRecord, String> {
     #[derive(Deserialize)]
-    struct Members {
+    struct RawQuorumRecord {
         v: u32,
         put: Option<PutRecord>,
         delete: Option<DeleteRecord>,
@@ -133,43 +135,45 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Entry, String> {
         reap: Option<ReapRecord>,
         clock: Option<ClockRecord>,
     }
-    let members: Members = serde_json::from_slice(bytes)
+    let raw: RawQuorumRecord = serde_json::from_slice(bytes)
         .map_err(|error| format!("cannot decode a log record: {error}"))?;
-    if !is_readable(members.v) {
+    if !is_readable(raw.v) {
         return Err(format!(
             "a log record has format version {}, which this build does not support",
-            members.v
+            raw.v
         ));
     }
-    (members.put.map(Body::Put))
-        .or(members.delete.map(Body::Delete))
-        .or(members.hint.map(Body::Hint))
-        .or(members.hint_end.map(Body::HintEnd))
-        .or(members.reap.map(Body::Reap))
-        .or(members.clock.map(Body::Clock))
-        .map(entry_of)
+    (raw.put.map(QuorumRecordBody::Put))
+        .or(raw.delete.map(QuorumRecordBody::Delete))
+        .or(raw.hint.map(QuorumRecordBody::Hint))
+        .or(raw.hint_end.map(QuorumRecordBody::HintEnd))
+        .or(raw.reap.map(QuorumRecordBody::Reap))
+        .or(raw.clock.map(QuorumRecordBody::Clock))
+        .map(body_to_record)
         .ok_or_else(|| "a log record has no content that this build recognizes".to_owned())
 }
 
-fn entry_of(body: Body) -> Entry {
-    let stored = |version, value, vector| Stored { version, value, vector };
+fn body_to_record(body: QuorumRecordBody) -> QuorumRecord {
+    let stored = |version, value, vector| VersionedValue { version, value, vector };
     match body {
-        Body::Put(put) => {
-            Entry::Put { key: put.key, stored: stored(put.version, Some(put.value), put.vector) }
-        }
-        Body::Delete(delete) => {
-            Entry::Put { key: delete.key, stored: stored(delete.version, None, delete.vector) }
-        }
-        Body::Hint(hint) => Entry::Hint {
+        QuorumRecordBody::Put(put) => QuorumRecord::Put {
+            key: put.key,
+            stored: stored(put.version, Some(put.value), put.vector),
+        },
+        QuorumRecordBody::Delete(delete) => QuorumRecord::Put {
+            key: delete.key,
+            stored: stored(delete.version, None, delete.vector),
+        },
+        QuorumRecordBody::Hint(hint) => QuorumRecord::Hint {
             to: hint.to,
             key: hint.key,
             stored: stored(hint.version, hint.value, hint.vector),
         },
-        Body::HintEnd(end) => Entry::HintEnd { to: end.to, key: end.key },
-        Body::Reap(reap) => {
-            Entry::Reap { key: reap.key, version: reap.version, fences: reap.fences }
+        QuorumRecordBody::HintEnd(end) => QuorumRecord::HintEnd { to: end.to, key: end.key },
+        QuorumRecordBody::Reap(reap) => {
+            QuorumRecord::Reap { key: reap.key, version: reap.version, fences: reap.fences }
         }
-        Body::Clock(clock) => Entry::Clock { ceiling: clock.ceiling },
+        QuorumRecordBody::Clock(clock) => QuorumRecord::Clock { ceiling: clock.ceiling },
     }
 }
 
@@ -177,50 +181,57 @@ fn entry_of(body: Body) -> Entry {
 mod tests {
     use super::*;
 
-    fn version() -> Version {
-        Version { counter: 5, node: "n1".into(), incarnation: 2, sequence: 9 }
+    fn version() -> ValueVersion {
+        ValueVersion { counter: 5, node: "n1".into(), incarnation: 2, sequence: 9 }
     }
 
-    fn stored(value: Option<&str>) -> Stored {
-        Stored { version: version(), value: value.map(Text::from), vector: Vector::default() }
+    fn versioned_value(value: Option<&str>) -> VersionedValue {
+        VersionedValue {
+            version: version(),
+            value: value.map(SharedStr::from),
+            vector: VersionVector::default(),
+        }
     }
 
     #[track_caller]
-    fn check(entry: Entry, expected: &str) {
+    fn assert_round_trip(entry: QuorumRecord, expected: &str) {
         let bytes = encode(&entry);
         assert_eq!(std::str::from_utf8(&bytes).unwrap(), expected);
         assert_eq!(decode(&bytes).unwrap(), entry);
     }
 
     #[test]
-    fn a_record_is_fixed_for_ever_and_read_back() {
-        let key: Text = "k1".into();
-        let put = |value| Entry::Put { key: key.clone(), stored: stored(value) };
-        check(put(Some("17")), r#"{"v":1,"put":{"key":"k1","version":[5,"n1",2,9],"value":"17"}}"#);
-        check(put(None), r#"{"v":1,"delete":{"key":"k1","version":[5,"n1",2,9]}}"#);
-        let mut vectored = stored(Some("17"));
+    fn the_record_encoding_is_stable_and_round_trips() {
+        let key: SharedStr = "k1".into();
+        let put = |value| QuorumRecord::Put { key: key.clone(), stored: versioned_value(value) };
+        assert_round_trip(
+            put(Some("17")),
+            r#"{"v":1,"put":{"key":"k1","version":[5,"n1",2,9],"value":"17"}}"#,
+        );
+        assert_round_trip(put(None), r#"{"v":1,"delete":{"key":"k1","version":[5,"n1",2,9]}}"#);
+        let mut vectored = versioned_value(Some("17"));
         vectored.vector.include(&version());
-        check(
-            Entry::Put { key: key.clone(), stored: vectored },
+        assert_round_trip(
+            QuorumRecord::Put { key: key.clone(), stored: vectored },
             r#"{"v":1,"put":{"key":"k1","version":[5,"n1",2,9],"value":"17","vector":[["n1",2,9]]}}"#,
         );
-        check(
-            Entry::Hint { to: "n2".into(), key: key.clone(), stored: stored(None) },
+        assert_round_trip(
+            QuorumRecord::Hint { to: "n2".into(), key: key.clone(), stored: versioned_value(None) },
             r#"{"v":1,"hint":{"to":"n2","key":"k1","version":[5,"n1",2,9],"value":null}}"#,
         );
-        check(
-            Entry::HintEnd { to: "n2".into(), key: key.clone() },
+        assert_round_trip(
+            QuorumRecord::HintEnd { to: "n2".into(), key: key.clone() },
             r#"{"v":1,"hint_end":{"to":"n2","key":"k1"}}"#,
         );
-        check(
-            Entry::Reap {
+        assert_round_trip(
+            QuorumRecord::Reap {
                 key,
                 version: version(),
                 fences: vec![("n2".into(), OpId { incarnation: 1, number: 7 })],
             },
             r#"{"v":1,"reap":{"key":"k1","version":[5,"n1",2,9],"fences":[["n2",{"incarnation":1,"number":7}]]}}"#,
         );
-        check(Entry::Clock { ceiling: 12 }, r#"{"v":1,"clock":{"ceiling":12}}"#);
+        assert_round_trip(QuorumRecord::Clock { ceiling: 12 }, r#"{"v":1,"clock":{"ceiling":12}}"#);
     }
 
     #[test]

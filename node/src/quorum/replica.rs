@@ -10,24 +10,24 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::cell::{Cell, SIBLINGS_MAX, Stored};
-use super::log::Log;
+use super::cell::{SIBLINGS_MAX, SiblingSet, VersionedValue};
+use super::log::PendingLog;
 use super::message::OpId;
-use super::outgoing::Outgoing;
-use super::record::Entry;
-use crate::members::{Members, NodeIndex, Text};
-use crate::version::Version;
+use super::outgoing::StepOutput;
+use super::record::QuorumRecord;
+use crate::members::{MemberTable, NodeIndex, SharedStr};
+use crate::version::ValueVersion;
 
 /// The node and operation to acknowledge once a write is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Waiter {
+pub(super) struct AckWaiter {
     pub(super) to: NodeIndex,
     pub(super) op: OpId,
 }
 
 /// The result of applying a write to the local replica.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum ReplicaWriteResult {
     /// The write or a superseding one is already durable; acknowledge it now.
     Durable,
     /// The write or a superseding one is being logged; it is acknowledged once durable.
@@ -39,11 +39,11 @@ pub(super) enum Taken {
 /// A node's local key-value data. Keys are ordered, because the startup trace and anti-entropy
 /// iterate over them.
 #[derive(Debug, Default)]
-pub(super) struct Replica {
-    durable: BTreeMap<Text, Cell>,
+pub(super) struct LocalReplica {
+    durable: BTreeMap<SharedStr, SiblingSet>,
     /// For each key with records that are not yet durable: its future siblings, and the number of
     /// its last record.
-    coming: BTreeMap<Text, (Cell, u64)>,
+    pending: BTreeMap<SharedStr, (SiblingSet, u64)>,
     /// The highest counter of any purged tombstone. A put must exceed it, or a replica that still
     /// holds the tombstone would hide the new value.
     floor: u64,
@@ -51,39 +51,42 @@ pub(super) struct Replica {
     /// would have superseded them is purged.
     fences: BTreeMap<NodeIndex, OpId>,
     /// The last purged version of each key found during log replay; kept until it is traced.
-    reaped: BTreeMap<Text, Version>,
+    reaped: BTreeMap<SharedStr, ValueVersion>,
 }
 
-impl Replica {
+impl LocalReplica {
     /// Returns the durable siblings of `key`.
-    pub(super) fn read(&self, key: &str) -> Option<&Cell> {
+    pub(super) fn read(&self, key: &str) -> Option<&SiblingSet> {
         self.durable.get(key)
     }
 
     /// Iterates over all durable keys, in order.
-    pub(super) fn all(&self) -> impl Iterator<Item = (&Text, &Cell)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&SharedStr, &SiblingSet)> {
         self.durable.iter()
     }
 
     /// Applies a purge record during log replay.
     pub(super) fn load_reap(
         &mut self,
-        key: Text,
-        version: Version,
-        fences: &[(Text, OpId)],
-        members: &Members,
+        key: SharedStr,
+        version: ValueVersion,
+        fences: &[(SharedStr, OpId)],
+        members: &MemberTable,
     ) {
-        self.settle_reap(0, &key, &version, fences, members);
+        self.on_reap_durable(0, &key, &version, fences, members);
         self.reaped.insert(key, version);
     }
 
     /// Takes the purges found during log replay: the last one of each key.
-    pub(super) fn take_reaped(&mut self) -> BTreeMap<Text, Version> {
+    pub(super) fn take_reaped(&mut self) -> BTreeMap<SharedStr, ValueVersion> {
         std::mem::take(&mut self.reaped)
     }
 
     /// Iterates over the durable keys greater than `after`, in order.
-    pub(super) fn behind(&self, after: Option<&Text>) -> impl Iterator<Item = (&Text, &Cell)> {
+    pub(super) fn iter_after(
+        &self,
+        after: Option<&SharedStr>,
+    ) -> impl Iterator<Item = (&SharedStr, &SiblingSet)> {
         let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.clone()));
         self.durable.range((from, Bound::Unbounded))
     }
@@ -102,79 +105,79 @@ impl Replica {
     /// must wait for the disk.
     pub(super) fn write(
         &mut self,
-        key: Text,
-        incoming: &Cell,
-        waiter: Waiter,
-        log: &mut Log,
-        out: &mut Outgoing<'_>,
-    ) -> Taken {
+        key: SharedStr,
+        incoming: &SiblingSet,
+        waiter: AckWaiter,
+        log: &mut PendingLog,
+        out: &mut StepOutput<'_>,
+    ) -> ReplicaWriteResult {
         if self.fences.get(&waiter.to).is_some_and(|fence| waiter.op <= *fence) {
-            return Taken::Refused;
+            return ReplicaWriteResult::Refused;
         }
         let durable = self.durable.get(&key);
         if durable.is_some_and(|durable| durable.covers_all(incoming)) {
-            return Taken::Durable;
+            return ReplicaWriteResult::Durable;
         }
-        let coming = self.coming.get(&key);
-        if let Some((cell, number)) = coming
+        let pending = self.pending.get(&key);
+        if let Some((cell, number)) = pending
             && cell.covers_all(incoming)
         {
-            log.wait(*number, waiter);
-            return Taken::Pending;
+            log.add_waiter(*number, waiter);
+            return ReplicaWriteResult::Pending;
         }
-        let mut cell = coming.map(|(cell, _)| cell).or(durable).cloned().unwrap_or_default();
-        let new: Vec<Stored> =
+        let mut cell = pending.map(|(cell, _)| cell).or(durable).cloned().unwrap_or_default();
+        let new: Vec<VersionedValue> =
             incoming.iter().filter(|stored| cell.merge((*stored).clone())).cloned().collect();
         if cell.len() > SIBLINGS_MAX {
-            return Taken::Refused;
+            return ReplicaWriteResult::Refused;
         }
         for stored in new {
-            let number = log.append(Entry::Put { key: key.clone(), stored }, out);
-            self.coming.insert(key.clone(), (cell.clone(), number));
+            let number = log.append(QuorumRecord::Put { key: key.clone(), stored }, out);
+            self.pending.insert(key.clone(), (cell.clone(), number));
         }
-        if let Some((_, number)) = self.coming.get(&key) {
-            log.wait(*number, waiter);
+        if let Some((_, number)) = self.pending.get(&key) {
+            log.add_waiter(*number, waiter);
         }
-        Taken::Pending
+        ReplicaWriteResult::Pending
     }
 
     /// Logs the purge of a tombstone, if it is the key's only sibling and no write is pending. The
     /// purge takes effect once it is durable.
     pub(super) fn reap(
         &mut self,
-        key: &Text,
-        version: &Version,
-        fences: Vec<(Text, OpId)>,
-        log: &mut Log,
-        out: &mut Outgoing<'_>,
+        key: &SharedStr,
+        version: &ValueVersion,
+        fences: Vec<(SharedStr, OpId)>,
+        log: &mut PendingLog,
+        out: &mut StepOutput<'_>,
     ) {
-        let held = self.durable.get(key).and_then(Cell::tombstone);
-        if self.coming.contains_key(key) || held.is_none_or(|held| held.version != *version) {
+        let held = self.durable.get(key).and_then(SiblingSet::tombstone);
+        if self.pending.contains_key(key) || held.is_none_or(|held| held.version != *version) {
             return;
         }
         let (key, version) = (key.clone(), version.clone());
-        let entry = Entry::Reap { key: key.clone(), version, fences };
+        let entry = QuorumRecord::Reap { key: key.clone(), version, fences };
         let number = log.append(entry, out);
-        self.coming.insert(key, (Cell::default(), number));
+        self.pending.insert(key, (SiblingSet::default(), number));
     }
 
     /// Makes a value visible once its record `number` is durable.
-    pub(super) fn settle_put(&mut self, number: u64, key: &Text, stored: Stored) {
-        self.settle(number, key);
+    pub(super) fn on_put_durable(&mut self, number: u64, key: &SharedStr, stored: VersionedValue) {
+        self.clear_pending(number, key);
         self.durable.entry(key.clone()).or_default().merge(stored);
     }
 
     /// Applies a purge once its record `number` is durable. Returns whether the tombstone was still
     /// there to remove.
-    pub(super) fn settle_reap(
+    pub(super) fn on_reap_durable(
         &mut self,
         number: u64,
-        key: &Text,
-        version: &Version,
-        fences: &[(Text, OpId)],
-        members: &Members,
+        key: &SharedStr,
+        version: &ValueVersion,
+        fences: &[(SharedStr, OpId)],
+        members: &MemberTable,
     ) -> bool {
-        self.settle(number, key);
+        self.clear_pending(number, key);
         self.floor = self.floor.max(version.counter);
         for (node, op) in fences {
             if let Some(node) = members.index(node) {
@@ -182,79 +185,81 @@ impl Replica {
                 *fence = (*fence).max(*op);
             }
         }
-        let is_all = self
+        let is_only_sibling = self
             .durable
             .get(key)
-            .and_then(Cell::tombstone)
+            .and_then(SiblingSet::tombstone)
             .is_some_and(|held| held.version == *version);
-        is_all && self.durable.remove(key).is_some()
+        is_only_sibling && self.durable.remove(key).is_some()
     }
 
-    fn settle(&mut self, number: u64, key: &Text) {
-        if self.coming.get(key).is_some_and(|(_, last)| *last == number) {
-            self.coming.remove(key);
+    fn clear_pending(&mut self, number: u64, key: &SharedStr) {
+        if self.pending.get(key).is_some_and(|(_, last)| *last == number) {
+            self.pending.remove(key);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::cell::tests::plain;
-    use super::super::log::Settled;
+    use super::super::cell::tests::ordered_value;
+    use super::super::log::DurableRecord;
     use super::*;
-    use crate::core::Effect;
+    use crate::core::CoreEffect;
 
     /// A replica and its log, without a surrounding core.
     #[derive(Default)]
-    struct Bench {
-        replica: Replica,
-        log: Log,
+    struct ReplicaFixture {
+        replica: LocalReplica,
+        log: PendingLog,
         records: Vec<Vec<u8>>,
     }
 
-    impl Bench {
-        fn with<T>(
+    impl ReplicaFixture {
+        fn run<T>(
             &mut self,
-            act: impl FnOnce(&mut Replica, &mut Log, &mut Outgoing<'_>) -> T,
+            act: impl FnOnce(&mut LocalReplica, &mut PendingLog, &mut StepOutput<'_>) -> T,
         ) -> T {
             let (mut effects, mut to_self) = (Vec::new(), std::collections::VecDeque::new());
             let mut out =
-                Outgoing { me: NodeIndex(0), effects: &mut effects, to_self: &mut to_self };
-            let answer = act(&mut self.replica, &mut self.log, &mut out);
+                StepOutput { me: NodeIndex(0), effects: &mut effects, to_self: &mut to_self };
+            let result = act(&mut self.replica, &mut self.log, &mut out);
             self.records.extend(effects.into_iter().filter_map(|effect| match effect {
-                Effect::Append { record } => Some(record),
+                CoreEffect::Append { record } => Some(record),
                 _ => None,
             }));
-            answer
+            result
         }
 
-        fn write(&mut self, stored: Stored, op: u64) -> Taken {
-            self.with(|replica, log, out| {
-                replica.write("k".into(), &Cell::of(stored), waiter(op), log, out)
+        fn write(&mut self, stored: VersionedValue, op: u64) -> ReplicaWriteResult {
+            self.run(|replica, log, out| {
+                replica.write("k".into(), &SiblingSet::from_value(stored), waiter(op), log, out)
             })
         }
 
         fn reap(&mut self, counter: u64, fence: u64) {
-            let fences = vec![(Text::from("n2"), op(fence))];
-            self.with(|replica, log, out| {
-                replica.reap(&"k".into(), &plain(counter).version, fences, log, out)
+            let fences = vec![(SharedStr::from("n2"), op(fence))];
+            self.run(|replica, log, out| {
+                replica.reap(&"k".into(), &ordered_value(counter).version, fences, log, out)
             });
         }
 
         /// Makes the first `appended` records durable. Returns each put's counter and number of
         /// waiters.
-        fn settle(&mut self, appended: u64) -> Vec<(u64, usize)> {
+        fn make_durable(&mut self, appended: u64) -> Vec<(u64, usize)> {
             let mut settled = Vec::new();
-            while let Some(Settled { number, entry, waiters }) = self.log.settle_next(appended) {
+            while let Some(DurableRecord { number, entry, waiters }) =
+                self.log.pop_durable(appended)
+            {
                 match entry {
-                    Entry::Put { key, stored } => {
+                    QuorumRecord::Put { key, stored } => {
                         settled.push((stored.version.counter, waiters.len()));
-                        self.replica.settle_put(number, &key, stored);
+                        self.replica.on_put_durable(number, &key, stored);
                     }
-                    Entry::Reap { key, version, fences } => {
-                        let members = Members::new(["n1", "n2"]).unwrap();
+                    QuorumRecord::Reap { key, version, fences } => {
+                        let members = MemberTable::new(["n1", "n2"]).unwrap();
                         assert!(
-                            self.replica.settle_reap(number, &key, &version, &fences, &members)
+                            self.replica.on_reap_durable(number, &key, &version, &fences, &members)
                         );
                     }
                     other => panic!("{other:?}"),
@@ -263,8 +268,8 @@ mod tests {
             settled
         }
 
-        fn shown(&self) -> Option<&Stored> {
-            self.replica.read("k").and_then(Cell::newest)
+        fn visible_value(&self) -> Option<&VersionedValue> {
+            self.replica.read("k").and_then(SiblingSet::newest)
         }
     }
 
@@ -272,95 +277,103 @@ mod tests {
         OpId { incarnation: 1, number }
     }
 
-    fn waiter(number: u64) -> Waiter {
-        Waiter { to: NodeIndex(1), op: op(number) }
+    fn waiter(number: u64) -> AckWaiter {
+        AckWaiter { to: NodeIndex(1), op: op(number) }
     }
 
-    fn tombstone(counter: u64) -> Stored {
-        Stored { value: None, ..plain(counter) }
+    fn tombstone(counter: u64) -> VersionedValue {
+        VersionedValue { value: None, ..ordered_value(counter) }
     }
 
     #[test]
     fn shows_a_version_only_once_it_is_durable() {
-        let mut bench = Bench::default();
-        assert_eq!(bench.write(plain(1), 1), Taken::Pending);
-        assert_eq!((bench.shown(), bench.records.len()), (None, 1));
-        assert_eq!(bench.settle(1), [(1, 1)]);
-        assert_eq!(bench.shown(), Some(&plain(1)));
+        let mut fixture = ReplicaFixture::default();
+        assert_eq!(fixture.write(ordered_value(1), 1), ReplicaWriteResult::Pending);
+        assert_eq!((fixture.visible_value(), fixture.records.len()), (None, 1));
+        assert_eq!(fixture.make_durable(1), [(1, 1)]);
+        assert_eq!(fixture.visible_value(), Some(&ordered_value(1)));
     }
 
     #[test]
     fn acknowledges_an_older_write_at_once_and_keeps_the_newer() {
-        let mut bench = Bench::default();
-        bench.write(plain(5), 1);
-        bench.settle(1);
-        assert_eq!(bench.write(plain(4), 2), Taken::Durable);
-        assert_eq!(bench.write(plain(5), 3), Taken::Durable);
-        assert_eq!(bench.shown(), Some(&plain(5)));
+        let mut fixture = ReplicaFixture::default();
+        fixture.write(ordered_value(5), 1);
+        fixture.make_durable(1);
+        assert_eq!(fixture.write(ordered_value(4), 2), ReplicaWriteResult::Durable);
+        assert_eq!(fixture.write(ordered_value(5), 3), ReplicaWriteResult::Durable);
+        assert_eq!(fixture.visible_value(), Some(&ordered_value(5)));
     }
 
     #[test]
     fn a_write_behind_a_pending_newer_one_waits_for_that_one() {
-        let mut bench = Bench::default();
-        bench.write(plain(3), 1);
-        bench.write(plain(5), 2);
-        assert_eq!(bench.write(plain(4), 3), Taken::Pending);
-        assert_eq!(bench.write(plain(5), 4), Taken::Pending, "the same write again");
-        assert_eq!(bench.records.len(), 2);
-        assert_eq!(bench.settle(1), [(3, 1)]);
-        assert_eq!(bench.settle(2), [(5, 3)]);
-        bench.write(plain(6), 5);
-        assert_eq!(bench.records.len(), 3, "nothing is pending any more");
+        let mut fixture = ReplicaFixture::default();
+        fixture.write(ordered_value(3), 1);
+        fixture.write(ordered_value(5), 2);
+        assert_eq!(fixture.write(ordered_value(4), 3), ReplicaWriteResult::Pending);
+        assert_eq!(
+            fixture.write(ordered_value(5), 4),
+            ReplicaWriteResult::Pending,
+            "the same write again"
+        );
+        assert_eq!(fixture.records.len(), 2);
+        assert_eq!(fixture.make_durable(1), [(3, 1)]);
+        assert_eq!(fixture.make_durable(2), [(5, 3)]);
+        fixture.write(ordered_value(6), 5);
+        assert_eq!(fixture.records.len(), 3, "nothing is pending any more");
     }
 
     #[test]
-    fn a_tombstone_goes_and_leaves_its_counter_and_the_fences() {
-        let mut bench = Bench::default();
-        bench.write(tombstone(7), 3);
-        bench.settle(1);
-        bench.reap(7, 9);
-        assert_eq!(bench.shown(), Some(&tombstone(7)), "until that is durable");
-        bench.settle(2);
-        assert_eq!((bench.shown(), bench.replica.floor()), (None, 7));
-        assert_eq!(bench.write(plain(6), 9), Taken::Refused, "sent before the fence");
-        assert_eq!(bench.write(plain(8), 10), Taken::Pending);
+    fn a_purge_keeps_the_floor_and_the_fences() {
+        let mut fixture = ReplicaFixture::default();
+        fixture.write(tombstone(7), 3);
+        fixture.make_durable(1);
+        fixture.reap(7, 9);
+        assert_eq!(fixture.visible_value(), Some(&tombstone(7)), "until that is durable");
+        fixture.make_durable(2);
+        assert_eq!((fixture.visible_value(), fixture.replica.floor()), (None, 7));
+        assert_eq!(
+            fixture.write(ordered_value(6), 9),
+            ReplicaWriteResult::Refused,
+            "sent before the fence"
+        );
+        assert_eq!(fixture.write(ordered_value(8), 10), ReplicaWriteResult::Pending);
     }
 
     #[test]
-    fn a_tombstone_stays_while_something_newer_is_on_its_way() {
-        let mut bench = Bench::default();
-        bench.write(tombstone(7), 3);
-        bench.settle(1);
-        bench.write(plain(8), 4);
-        bench.reap(7, 9);
-        assert_eq!(bench.settle(2), [(8, 1)]);
-        bench.reap(7, 9);
-        assert_eq!((bench.shown(), bench.records.len()), (Some(&plain(8)), 2));
+    fn a_tombstone_is_not_purged_while_a_newer_write_is_pending() {
+        let mut fixture = ReplicaFixture::default();
+        fixture.write(tombstone(7), 3);
+        fixture.make_durable(1);
+        fixture.write(ordered_value(8), 4);
+        fixture.reap(7, 9);
+        assert_eq!(fixture.make_durable(2), [(8, 1)]);
+        fixture.reap(7, 9);
+        assert_eq!((fixture.visible_value(), fixture.records.len()), (Some(&ordered_value(8)), 2));
     }
 
     #[test]
     fn a_write_behind_a_pending_reap_survives_it() {
-        let mut bench = Bench::default();
-        bench.write(tombstone(7), 3);
-        bench.settle(1);
-        bench.reap(7, 9);
-        assert_eq!(bench.write(plain(8), 10), Taken::Pending);
-        assert_eq!(bench.settle(3), [(8, 1)]);
-        assert_eq!(bench.shown(), Some(&plain(8)));
+        let mut fixture = ReplicaFixture::default();
+        fixture.write(tombstone(7), 3);
+        fixture.make_durable(1);
+        fixture.reap(7, 9);
+        assert_eq!(fixture.write(ordered_value(8), 10), ReplicaWriteResult::Pending);
+        assert_eq!(fixture.make_durable(3), [(8, 1)]);
+        assert_eq!(fixture.visible_value(), Some(&ordered_value(8)));
     }
 
     #[test]
     fn a_sibling_too_many_is_refused() {
-        let mut bench = Bench::default();
+        let mut fixture = ReplicaFixture::default();
         let sibling = |number: u64| {
-            let mut stored = plain(1);
+            let mut stored = ordered_value(1);
             (stored.version.sequence, stored.version.node) = (1, format!("n{number}").into());
             stored.vector.include(&stored.version);
             stored
         };
         for number in 0..SIBLINGS_MAX as u64 {
-            assert_eq!(bench.write(sibling(number), number), Taken::Pending);
+            assert_eq!(fixture.write(sibling(number), number), ReplicaWriteResult::Pending);
         }
-        assert_eq!(bench.write(sibling(1000), 1000), Taken::Refused);
+        assert_eq!(fixture.write(sibling(1000), 1000), ReplicaWriteResult::Refused);
     }
 }

@@ -1,23 +1,23 @@
 //! The coordinator's in-progress work: pending puts and gets, and completed puts that still await
 //! acknowledgements.
 
-use super::cell::Cell;
-use super::get::Get;
+use super::cell::SiblingSet;
+use super::get::CoordinatedGet;
 use super::message::{OpId, QuorumMessage};
-use super::put::Put;
-use crate::members::{NodeIndex, Text};
+use super::put::CoordinatedPut;
+use crate::members::{NodeIndex, SharedStr};
 
 /// A put that was answered but still awaits acknowledgements from some home replicas.
 #[derive(Debug)]
-pub(super) struct Trail {
-    pub(super) key: Text,
-    pub(super) cell: Cell,
+pub(super) struct LingeringPut {
+    pub(super) key: SharedStr,
+    pub(super) cell: SiblingSet,
     pub(super) missing: Vec<NodeIndex>,
     /// Monotonic time at which the missing acknowledgements turn into hints.
-    pub(super) ends_ns: u64,
+    pub(super) expires_ns: u64,
 }
 
-impl Trail {
+impl LingeringPut {
     pub(super) fn byte_count(&self) -> usize {
         self.key.len() + self.cell.byte_count()
     }
@@ -25,31 +25,33 @@ impl Trail {
 
 /// The protocol state of a pending put or get.
 #[derive(Debug)]
-pub(super) enum Work {
-    Put(Put),
-    Get(Get),
+pub(super) enum QuorumOpState {
+    Put(CoordinatedPut),
+    Get(CoordinatedGet),
 }
 
-impl Work {
-    pub(super) fn calls(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
+impl QuorumOpState {
+    pub(super) fn outstanding_requests(&self, op: OpId) -> Vec<(NodeIndex, QuorumMessage)> {
         match self {
-            Work::Put(put) => put.calls(op),
-            Work::Get(get) => get.calls(op),
+            QuorumOpState::Put(put) => put.outstanding_requests(op),
+            QuorumOpState::Get(get) => get.outstanding_requests(op),
         }
     }
 
     /// Returns the home replicas known to durably hold the put's value or the get's result.
     pub(super) fn acks(&self) -> &[NodeIndex] {
         match self {
-            Work::Put(put) => put.acks(),
-            Work::Get(get) => get.holders(),
+            QuorumOpState::Put(put) => put.acks(),
+            QuorumOpState::Get(get) => get.holders(),
         }
     }
 
     pub(super) fn byte_count(&self) -> usize {
         match self {
-            Work::Put(put) => put.key.len() + put.value.as_ref().map_or(0, |value| value.len()),
-            Work::Get(get) => get.key.len(),
+            QuorumOpState::Put(put) => {
+                put.key.len() + put.value.as_ref().map_or(0, |value| value.len())
+            }
+            QuorumOpState::Get(get) => get.key.len(),
         }
     }
 }

@@ -3,39 +3,39 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::core::{NS_PER_MS, RaftCore, Step};
-use super::entry::{Command, Entry, Operation};
-use super::leader::Leader;
-use super::machine::{Answer, Applied};
-use super::reads::Wanted;
-use super::torn::Torn;
+use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
+use super::entry::{RaftCommand, RaftEntry, WriteOperation};
+use super::leader::LeaderState;
+use super::machine::{ApplyResult, CommandResult};
+use super::non_atomic::SplitTransaction;
+use super::reads::ReadTarget;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, Now};
-use crate::message::{Outcome, Part, RequestBody, RequestHeader};
-use crate::trace::{Hash64, Origin, RaftEvent};
+use crate::core::{ClientRef, StepTime};
+use crate::message::{ReplyBody, RequestBody, RequestFrameHeader, TransactionPart};
+use crate::trace::{CommandOrigin, Hash64, RaftNodeEvent};
 
 /// Maximum number of pending commands. A synchronous client has one, so thousands mean that
 /// commands are not completing.
-const OPEN_MAX: usize = 8192;
+const PENDING_COMMANDS_MAX: usize = 8192;
 
 /// Maximum total size of the pending commands.
-const OPEN_BYTES_MAX: usize = 32 << 20;
+const PENDING_BYTES_MAX: usize = 32 << 20;
 
 /// The client commands in this leader's log that have not been answered.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
-    open: BTreeMap<u64, Open>,
+pub(super) struct PendingCommands {
+    by_index: BTreeMap<u64, PendingCommand>,
     /// The commands' timers, as (deadline, log index).
-    agenda: BTreeSet<(u64, u64)>,
+    deadlines: BTreeSet<(u64, u64)>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Open {
-    waiting: Waiting,
+struct PendingCommand {
+    waiter: CommandWaiter,
     term: u64,
     digest: Hash64,
-    origin: Origin,
+    origin: CommandOrigin,
     request: &'static str,
     deadline_ns: u64,
     bytes: usize,
@@ -43,87 +43,87 @@ struct Open {
 
 /// The client that waits for a command's result.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct CommandWaiter {
     pub(super) client: ClientRef,
     /// The remainder of a transaction that a planted bug has split; otherwise `None`.
-    pub(super) torn: Option<Box<Torn>>,
+    pub(super) torn: Option<Box<SplitTransaction>>,
 }
 
-impl Pending {
+impl PendingCommands {
     pub(super) fn wake_at_ns(&self) -> Option<u64> {
-        self.agenda.first().map(|(at_ns, _)| *at_ns)
+        self.deadlines.first().map(|(at_ns, _)| *at_ns)
     }
 
     pub(super) fn count(&self) -> usize {
-        self.open.len()
+        self.by_index.len()
     }
 
     /// Returns the pending transactions that a planted bug has split.
-    pub(super) fn torn(&self) -> impl Iterator<Item = &Torn> {
-        self.open.values().filter_map(|open| open.waiting.torn.as_deref())
+    pub(super) fn torn_transactions(&self) -> impl Iterator<Item = &SplitTransaction> {
+        self.by_index.values().filter_map(|pending| pending.waiter.torn.as_deref())
     }
 
-    fn insert(&mut self, index: u64, open: Open) {
-        self.bytes += open.bytes;
-        self.agenda.insert((open.deadline_ns, index));
-        self.open.insert(index, open);
+    fn insert(&mut self, index: u64, pending: PendingCommand) {
+        self.bytes += pending.bytes;
+        self.deadlines.insert((pending.deadline_ns, index));
+        self.by_index.insert(index, pending);
     }
 
-    fn take(&mut self, index: u64) -> Option<Open> {
-        let open = self.open.remove(&index)?;
-        self.bytes -= open.bytes;
-        self.agenda.remove(&(open.deadline_ns, index));
-        Some(open)
+    fn remove(&mut self, index: u64) -> Option<PendingCommand> {
+        let pending = self.by_index.remove(&index)?;
+        self.bytes -= pending.bytes;
+        self.deadlines.remove(&(pending.deadline_ns, index));
+        Some(pending)
     }
 
-    fn late(&self, now: Now) -> Option<u64> {
-        self.agenda.first().filter(|(at_ns, _)| *at_ns <= now.mono_ns).map(|(_, index)| *index)
+    fn first_expired(&self, now: StepTime) -> Option<u64> {
+        self.deadlines.first().filter(|(at_ns, _)| *at_ns <= now.mono_ns).map(|(_, index)| *index)
     }
 }
 
 impl RaftCore {
     pub(super) fn on_request(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut RaftStepContext<'_>,
         client: ClientRef,
-        header: RequestHeader,
+        header: RequestFrameHeader,
         body: RequestBody,
     ) {
         let operation = match body {
             RequestBody::Get { key } => {
-                return self.begin_read(step, client, header, Wanted::Key(key));
+                return self.begin_read(step, client, header, ReadTarget::Key(key));
             }
-            RequestBody::Put { key, value } => Operation::Put { key, value },
-            RequestBody::Cas { key, expect, value } => Operation::Cas { key, expect, value },
-            RequestBody::Delete { key } => Operation::Delete { key },
-            RequestBody::Append { key, value } => Operation::Append { key, value },
-            RequestBody::Transaction { parts } if parts.iter().all(Part::reads) => {
-                return self.begin_read(step, client, header, Wanted::Parts(parts));
+            RequestBody::Put { key, value } => WriteOperation::Put { key, value },
+            RequestBody::Cas { key, expect, value } => WriteOperation::Cas { key, expect, value },
+            RequestBody::Delete { key } => WriteOperation::Delete { key },
+            RequestBody::Append { key, value } => WriteOperation::Append { key, value },
+            RequestBody::Transaction { parts } if parts.iter().all(TransactionPart::is_read) => {
+                return self.begin_read(step, client, header, ReadTarget::Parts(parts));
             }
-            RequestBody::Transaction { parts } if self.tears_transactions() => {
-                return self.begin_torn(step, client, header, parts);
+            RequestBody::Transaction { parts } if self.splits_transactions() => {
+                return self.begin_split_transaction(step, client, header, parts);
             }
-            RequestBody::Transaction { parts } => Operation::Transaction { parts },
+            RequestBody::Transaction { parts } => WriteOperation::Transaction { parts },
             RequestBody::Session {} => {
-                let command = Command::Open {
+                let command = RaftCommand::Open {
                     client: header.client.clone(),
                     sequence: header.seq,
                     sessions_max: self.config.sessions_max,
                 };
-                return self.begin_command(step, client, &header, command);
+                return self.propose_command(step, client, &header, command);
             }
             RequestBody::Change { add, remove } => {
-                return self.begin_change(step, client, &header, add, remove);
+                return self.start_membership_change(step, client, &header, add, remove);
             }
             RequestBody::Transfer { to } => return self.begin_transfer(step, client, &to),
             RequestBody::Replicas { .. } => {
                 let voters = self.configs.latest().1.voters.iter().cloned();
-                return step.reply(client, Outcome::Replicas { nodes: voters.collect() });
+                return step.reply(client, ReplyBody::Replicas { nodes: voters.collect() });
             }
             RequestBody::Status {} | RequestBody::Hello(_) => {
                 return step.reply(
                     client,
-                    Outcome::failed(
+                    ReplyBody::failed(
                         "bad-request",
                         "this store does not support this type of request",
                     ),
@@ -133,66 +133,67 @@ impl RaftCore {
         if header.session.is_some() && header.seq.is_none() {
             return step.reply(
                 client,
-                Outcome::failed(
+                ReplyBody::failed(
                     "bad-request",
                     "a command in a session must have `seq` in its header",
                 ),
             );
         }
-        let command = Command::Write {
+        let command = RaftCommand::Write {
             client: header.client.clone(),
             sequence: header.seq,
             session: header.session,
             operation,
         };
-        self.begin_command(step, client, &header, command);
+        self.propose_command(step, client, &header, command);
     }
 
     /// Returns a definite failure if this node cannot accept a command now: it is not the leader,
     /// is transferring leadership, or is overloaded.
-    pub(super) fn refusal(&self) -> Option<Outcome> {
-        let Some(leader) = self.leading() else {
-            return Some(Outcome::not_leader(self.leader_node()));
+    pub(super) fn command_rejection(&self) -> Option<ReplyBody> {
+        let Some(leader) = self.leader_state() else {
+            return Some(ReplyBody::not_leader(self.leader_node()));
         };
         if leader.transfer.is_some() {
-            return Some(Outcome::failed(
+            return Some(ReplyBody::failed(
                 "transferring",
                 "a leadership transfer is in progress; retry shortly",
             ));
         }
-        if self.pending.count() >= OPEN_MAX || self.pending.bytes >= OPEN_BYTES_MAX {
+        if self.pending.count() >= PENDING_COMMANDS_MAX || self.pending.bytes >= PENDING_BYTES_MAX {
             let message = format!("{} commands are already in progress", self.pending.count());
-            return Some(Outcome::failed("overloaded", message));
+            return Some(ReplyBody::failed("overloaded", message));
         }
         None
     }
 
-    fn begin_command(
+    fn propose_command(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut RaftStepContext<'_>,
         client: ClientRef,
-        header: &RequestHeader,
-        command: Command,
+        header: &RequestFrameHeader,
+        command: RaftCommand,
     ) {
-        self.begin_command_of(step, Waiting { client, torn: None }, header, command);
+        self.propose_command_for(step, CommandWaiter { client, torn: None }, header, command);
     }
 
-    pub(super) fn begin_command_of(
+    pub(super) fn propose_command_for(
         &mut self,
-        step: &mut Step<'_>,
-        waiting: Waiting,
-        header: &RequestHeader,
-        command: Command,
+        step: &mut RaftStepContext<'_>,
+        waiter: CommandWaiter,
+        header: &RequestFrameHeader,
+        command: RaftCommand,
     ) {
-        if let Some(refusal) = self.refusal() {
-            return step.reply(waiting.client, refusal);
+        if let Some(rejection) = self.command_rejection() {
+            return step.reply(waiter.client, rejection);
         }
         let deadline_ns = self.deadline_ns(step.now, header);
-        let (term, origin, request) = (self.hard.term, command.origin(), command.request());
+        let (term, origin, request) =
+            (self.hard_state.term, command.origin(), command.request_name());
         let index = self.log.last_index() + 1;
-        let entry = Entry::new(index, term, command);
-        let open = Open {
-            waiting,
+        let entry = RaftEntry::new(index, term, command);
+        let pending = PendingCommand {
+            waiter,
             term,
             digest: entry.digest(),
             origin,
@@ -201,33 +202,45 @@ impl RaftCore {
             bytes: entry.byte_count(),
         };
         // Register the command first: in a single-node cluster it may commit immediately.
-        self.pending.insert(index, open);
+        self.pending.insert(index, pending);
         self.propose_entry(step, entry);
     }
 
-    pub(super) fn deadline_ns(&self, now: Now, header: &RequestHeader) -> u64 {
+    pub(super) fn deadline_ns(&self, now: StepTime, header: &RequestFrameHeader) -> u64 {
         let timeout_ms = header.deadline_ms.unwrap_or(u64::MAX).min(self.config.op_timeout_ms);
         now.mono_ns.saturating_add(timeout_ms.saturating_mul(NS_PER_MS))
     }
 
     /// Replies to the client that proposed an applied entry. If another term's entry replaced the
     /// client's, the result is indeterminate.
-    pub(super) fn answer(&mut self, step: &mut Step<'_>, entry: &Entry, applied: &Applied) {
-        let Some(open) = self.pending.take(entry.index()) else { return };
-        if open.term != entry.term() && !self.has(Bug::R29) {
-            return self.answer_unknown(step, entry.index(), &open, "leader-changed");
+    pub(super) fn reply_to_proposer(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        entry: &RaftEntry,
+        applied: &ApplyResult,
+    ) {
+        let Some(pending) = self.pending.remove(entry.index()) else { return };
+        if pending.term != entry.term() && !self.has_bug(Bug::R29) {
+            return self.reply_indeterminate(step, entry.index(), &pending, "leader-changed");
         }
-        if let Some(torn) = open.waiting.torn {
-            return self.go_on(step, open.waiting.client, *torn, applied);
+        if let Some(torn) = pending.waiter.torn {
+            return self.continue_split_transaction(step, pending.waiter.client, *torn, applied);
         }
-        let outcome = if matches!(applied.answer, Answer::Expired {}) { "unknown" } else { "ok" };
-        trace_ack(step, entry.index(), &open, outcome);
-        step.reply(open.waiting.client, applied.answer.outcome());
+        let outcome =
+            if matches!(applied.answer, CommandResult::Expired {}) { "unknown" } else { "ok" };
+        trace_ack(step, entry.index(), &pending, outcome);
+        step.reply(pending.waiter.client, applied.answer.outcome());
     }
 
     /// Replies with an indeterminate result, because the command's entry may still be committed.
-    fn answer_unknown(&self, step: &mut Step<'_>, index: u64, open: &Open, kind: &str) {
-        trace_ack(step, index, open, "unknown");
+    fn reply_indeterminate(
+        &self,
+        step: &mut RaftStepContext<'_>,
+        index: u64,
+        pending: &PendingCommand,
+        kind: &str,
+    ) {
+        trace_ack(step, index, pending, "unknown");
         let message = match kind {
             "timeout" => format!(
                 "the command was not committed within {} ms or before the request's deadline",
@@ -237,27 +250,34 @@ impl RaftCore {
                  command"
                 .to_owned(),
         };
-        step.reply(open.waiting.client, Outcome::unknown(kind, message));
+        step.reply(pending.waiter.client, ReplyBody::unknown(kind, message));
     }
 
     /// Replies to all pending requests after this node has lost leadership.
-    pub(super) fn abandon(&mut self, step: &mut Step<'_>, leader: Leader) {
+    pub(super) fn abandon_pending_requests(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        leader: LeaderState,
+    ) {
         // Planted bug R29 replies by log index alone, so it must keep the pending commands.
-        let given_up =
-            if self.has(Bug::R29) { Pending::default() } else { std::mem::take(&mut self.pending) };
-        for (index, open) in given_up.open {
-            if self.has(Bug::R28) {
-                trace_ack(step, index, &open, "failed");
-                step.reply(open.waiting.client, Outcome::not_leader(None));
+        let abandoned = if self.has_bug(Bug::R29) {
+            PendingCommands::default()
+        } else {
+            std::mem::take(&mut self.pending)
+        };
+        for (index, pending) in abandoned.by_index {
+            if self.has_bug(Bug::R28) {
+                trace_ack(step, index, &pending, "failed");
+                step.reply(pending.waiter.client, ReplyBody::not_leader(None));
             } else {
-                self.answer_unknown(step, index, &open, "leader-changed");
+                self.reply_indeterminate(step, index, &pending, "leader-changed");
             }
         }
-        self.abandon_reads(step);
+        self.fail_pending_reads(step);
         if let Some(change) = leader.change {
             step.reply(
                 change.client,
-                Outcome::unknown(
+                ReplyBody::unknown(
                     "leader-changed",
                     "this node is no longer the leader; the next leader will finish the \
                      membership change if it has started",
@@ -267,23 +287,28 @@ impl RaftCore {
         self.handover = leader.transfer.map(Into::into);
     }
 
-    pub(super) fn end_late_commands(&mut self, step: &mut Step<'_>) {
-        while let Some(index) = self.pending.late(step.now) {
-            let Some(open) = self.pending.take(index) else { return };
-            self.answer_unknown(step, index, &open, "timeout");
+    pub(super) fn expire_commands(&mut self, step: &mut RaftStepContext<'_>) {
+        while let Some(index) = self.pending.first_expired(step.now) {
+            let Some(pending) = self.pending.remove(index) else { return };
+            self.reply_indeterminate(step, index, &pending, "timeout");
         }
     }
 }
 
-fn trace_ack(step: &mut Step<'_>, index: u64, open: &Open, outcome: &'static str) {
-    step.trace(RaftEvent::Ack {
-        client: open.origin.client.clone(),
-        sequence: open.origin.sequence,
-        session: open.origin.session,
+fn trace_ack(
+    step: &mut RaftStepContext<'_>,
+    index: u64,
+    pending: &PendingCommand,
+    outcome: &'static str,
+) {
+    step.trace(RaftNodeEvent::Ack {
+        client: pending.origin.client.clone(),
+        sequence: pending.origin.sequence,
+        session: pending.origin.session,
         index,
-        term_at: open.term,
-        digest: open.digest,
+        term_at: pending.term,
+        digest: pending.digest,
         outcome,
-        f: open.request,
+        f: pending.request,
     });
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::ValueEnum;
 
-use crate::bugs::Planted;
-use crate::members::{Members, NodeIndex, Text};
+use crate::bugs::PlantedBug;
+use crate::members::{MemberTable, NodeIndex, SharedStr};
 
 /// How reads are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Reads {
+pub enum RaftReadMode {
     /// The leader confirms its leadership with a majority before it responds (Ongaro 2014, §6.4)
     ReadIndex,
     /// The leader serves reads locally while it holds a lease from a majority; incorrect if its
@@ -19,13 +19,13 @@ pub enum Reads {
     Local,
 }
 
-impl Reads {
+impl RaftReadMode {
     /// Returns the mode's name as used on the command line and in the trace.
     pub fn name(self) -> &'static str {
         match self {
-            Reads::ReadIndex => "read-index",
-            Reads::Lease => "lease",
-            Reads::Local => "local",
+            RaftReadMode::ReadIndex => "read-index",
+            RaftReadMode::Lease => "lease",
+            RaftReadMode::Local => "local",
         }
     }
 }
@@ -34,21 +34,21 @@ impl Reads {
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
     /// All nodes that are or can become members. Members added later are looked up here by name.
-    pub nodes: Members,
+    pub nodes: MemberTable,
     /// This node's index in `nodes`.
     pub me: NodeIndex,
     /// This node's member ID: its name, or `NAME.NUMBER` after it lost its data. Used only if the
     /// data directory is empty.
-    pub member: Text,
+    pub member: SharedStr,
     /// A unique ID of this member's data directory, by which peers detect that the data was lost.
     /// Used only if the directory is empty.
     pub birth: u64,
     /// The initial voters. Used only if the data directory is empty.
-    pub voters: BTreeSet<Text>,
+    pub voters: BTreeSet<SharedStr>,
     /// Whether the node starts without a configuration and waits to be added.
     pub join: bool,
     /// How reads are served.
-    pub reads: Reads,
+    pub reads: RaftReadMode,
     /// Minimum election timeout, in ms; the maximum is just below twice this value.
     pub election_ms: u64,
     /// Interval between heartbeats, in ms.
@@ -60,7 +60,7 @@ pub struct RaftConfig {
     /// Timeout for a client operation, in ms.
     pub op_timeout_ms: u64,
     /// The enabled planted bug, if any.
-    pub planted: Planted,
+    pub planted: PlantedBug,
 }
 
 impl RaftConfig {
@@ -84,17 +84,17 @@ impl RaftConfig {
                 return Err(format!("{option} is 0; it must be at least 1"));
             }
         }
-        if node_of(&self.nodes, &self.member) != Some(self.me) {
+        if node_of_member(&self.nodes, &self.member) != Some(self.me) {
             let node = self.nodes.name(self.me);
             return Err(format!("--member {} is neither {node} nor {node}.NUMBER", self.member));
         }
         if self.voters.is_empty() {
             return Err("--voters is empty".to_owned());
         }
-        if let Some(stranger) =
-            self.voters.iter().find(|voter| node_of(&self.nodes, voter).is_none())
+        if let Some(unknown) =
+            self.voters.iter().find(|voter| node_of_member(&self.nodes, voter).is_none())
         {
-            return Err(format!("`{stranger}` in --voters is not a node listed with --peer"));
+            return Err(format!("`{unknown}` in --voters is not a node listed with --peer"));
         }
         if !self.join && !self.voters.contains(&self.member) {
             return Err(format!(
@@ -107,7 +107,7 @@ impl RaftConfig {
     }
 
     /// Returns a checksum of the settings that all nodes must share: the store and the node names.
-    pub fn layout(&self) -> u32 {
+    pub fn layout_checksum(&self) -> u32 {
         let mut text = "raft".to_owned();
         for name in self.nodes.names() {
             text.push('\n');
@@ -118,7 +118,7 @@ impl RaftConfig {
 }
 
 /// Returns the node that hosts a member: the node of that name, or `NAME` for `NAME.NUMBER`.
-pub(super) fn node_of(nodes: &Members, member: &str) -> Option<NodeIndex> {
+pub(super) fn node_of_member(nodes: &MemberTable, member: &str) -> Option<NodeIndex> {
     nodes.index(member).or_else(|| {
         let (node, number) = member.rsplit_once('.')?;
         let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
@@ -132,24 +132,24 @@ mod tests {
 
     fn config() -> RaftConfig {
         RaftConfig {
-            nodes: Members::new(["n1", "n2", "n3"]).unwrap(),
+            nodes: MemberTable::new(["n1", "n2", "n3"]).unwrap(),
             me: NodeIndex(0),
             member: "n1".into(),
             birth: 1,
-            voters: ["n1", "n2", "n3"].map(Text::from).into(),
+            voters: ["n1", "n2", "n3"].map(SharedStr::from).into(),
             join: false,
-            reads: Reads::ReadIndex,
+            reads: RaftReadMode::ReadIndex,
             election_ms: 150,
             heartbeat_ms: 30,
             snapshot_every: 100,
             sessions_max: 10,
             op_timeout_ms: 1000,
-            planted: Planted::default(),
+            planted: PlantedBug::default(),
         }
     }
 
     #[test]
-    fn what_does_not_fit_is_named() {
+    fn errors_name_the_invalid_option() {
         assert_eq!(config().check(), Ok(()));
         let check = |change: fn(&mut RaftConfig)| {
             let mut config = config();
@@ -159,17 +159,25 @@ mod tests {
         assert!(check(|config| config.heartbeat_ms = 76).contains("--heartbeat-ms 76"));
         assert!(check(|config| config.snapshot_every = 0).contains("--snapshot-every is 0"));
         assert!(check(|config| config.member = "n2".into()).contains("--member n2"));
-        assert!(check(|config| config.voters = ["n9"].map(Text::from).into()).contains("`n9`"));
-        assert!(check(|config| config.voters = ["n2"].map(Text::from).into()).contains("--join"));
+        assert!(
+            check(|config| config.voters = ["n9"].map(SharedStr::from).into()).contains("`n9`")
+        );
+        assert!(
+            check(|config| config.voters = ["n2"].map(SharedStr::from).into()).contains("--join")
+        );
     }
 
     #[test]
-    fn a_member_with_a_number_lives_on_the_node_before_the_dot() {
-        let nodes = Members::new(["n1", "n2.1"]).unwrap();
-        assert_eq!(node_of(&nodes, "n1.17"), Some(NodeIndex(0)));
-        assert_eq!(node_of(&nodes, "n2.1"), Some(NodeIndex(1)), "a node's own name comes first");
-        assert_eq!(node_of(&nodes, "n2.1.3"), Some(NodeIndex(1)));
-        assert_eq!(node_of(&nodes, "n1.x"), None);
-        assert_eq!(node_of(&nodes, "n3"), None);
+    fn a_numbered_member_maps_to_the_node_before_the_dot() {
+        let nodes = MemberTable::new(["n1", "n2.1"]).unwrap();
+        assert_eq!(node_of_member(&nodes, "n1.17"), Some(NodeIndex(0)));
+        assert_eq!(
+            node_of_member(&nodes, "n2.1"),
+            Some(NodeIndex(1)),
+            "a node's own name comes first"
+        );
+        assert_eq!(node_of_member(&nodes, "n2.1.3"), Some(NodeIndex(1)));
+        assert_eq!(node_of_member(&nodes, "n1.x"), None);
+        assert_eq!(node_of_member(&nodes, "n3"), None);
     }
 }

@@ -3,101 +3,101 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::clients::Pending;
-use super::config::{RaftConfig, node_of};
-use super::describe::{received, sent};
-use super::disk::Disk;
-use super::election::Ballot;
-use super::identity::Acquaintance;
-use super::leader::Leader;
+use super::clients::PendingCommands;
+use super::config::{RaftConfig, node_of_member};
+use super::describe::{receive_event, send_event};
+use super::disk::DurabilityTracker;
+use super::election::VoteTally;
+use super::identity::IdentityState;
+use super::leader::LeaderState;
 use super::log::RaftLog;
-use super::machine::Machine;
-use super::membership::{Configs, Membership};
+use super::machine::StateMachine;
+use super::membership::{MembershipHistory, RaftMembership};
 use super::message::RaftMessage;
-use super::reads::OpenReads;
-use super::snapshot::{Incoming, Snapshot};
-use super::transfer::Handover;
+use super::reads::PendingReads;
+use super::snapshot::{IncomingSnapshot, RaftSnapshot};
+use super::transfer::PendingTransferReply;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, Core, CoreHealth, Effect, Event, Now, Stamp};
-use crate::members::{NodeIndex, Text};
-use crate::message::Outcome;
-use crate::status::Standing;
-use crate::trace::{Place, RaftEvent, TraceEvent};
+use crate::core::{ClientRef, CoreEffect, CoreEvent, CoreHealth, FrameStamp, StepTime, StoreCore};
+use crate::members::{NodeIndex, SharedStr};
+use crate::message::ReplyBody;
+use crate::status::RaftStatus;
+use crate::trace::{LogPosition, NodeTraceEvent, RaftNodeEvent};
 
 pub(super) const NS_PER_MS: u64 = 1_000_000;
 
 /// Interval between `health` trace events.
-const HEALTH_EVERY_NS: u64 = 1_000_000_000;
+const HEALTH_INTERVAL_NS: u64 = 1_000_000_000;
 
 /// The state machine of one node of the Raft store.
 #[derive(Debug)]
 pub struct RaftCore {
     pub(super) config: RaftConfig,
     pub(super) incarnation: u64,
-    pub(super) chance: ChaCha8Rng,
+    pub(super) rng: ChaCha8Rng,
     /// This member's identity, and the identities that it knows of its peers.
-    pub(super) acquaintance: Acquaintance,
-    pub(super) hard: Hard,
+    pub(super) identities: IdentityState,
+    pub(super) hard_state: HardState,
     pub(super) log: RaftLog,
-    pub(super) configs: Configs,
-    pub(super) machine: Machine,
+    pub(super) configs: MembershipHistory,
+    pub(super) machine: StateMachine,
     /// The latest snapshot taken or installed.
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: RaftSnapshot,
     /// A snapshot that is being loaded from disk or received from the leader.
-    pub(super) incoming: Option<Incoming>,
+    pub(super) incoming: Option<IncomingSnapshot>,
     pub(super) commit: u64,
     pub(super) applied: u64,
-    pub(super) disk: Disk,
-    pub(super) role: Role,
+    pub(super) disk: DurabilityTracker,
+    pub(super) role: RaftRole,
     /// The leader of the current term, if known.
-    pub(super) leader: Option<Text>,
+    pub(super) leader: Option<SharedStr>,
     /// Leader stickiness: until this time the node grants no votes, because it recently heard from
     /// a leader.
-    pub(super) loyal_until_ns: u64,
+    pub(super) sticky_until_ns: u64,
     pub(super) election_at_ns: u64,
-    pub(super) pending: Pending,
-    pub(super) reads: OpenReads,
-    pub(super) handover: Option<Handover>,
+    pub(super) pending: PendingCommands,
+    pub(super) reads: PendingReads,
+    pub(super) handover: Option<PendingTransferReply>,
     health_at_ns: u64,
-    pub(super) messages: u64,
-    pub(super) appends: u64,
+    pub(super) n_messages: u64,
+    pub(super) n_appends: u64,
     pub(super) is_stopped: bool,
 }
 
 /// The current term and vote. They change together, and are durable before any message that depends
 /// on them is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Hard {
+pub(super) struct HardState {
     pub(super) term: u64,
-    pub(super) vote: Option<Text>,
+    pub(super) vote: Option<SharedStr>,
 }
 
 /// The node's Raft role in the current term.
 #[derive(Debug)]
-pub(super) enum Role {
+pub(super) enum RaftRole {
     Follower,
-    PreCandidate(Ballot),
-    Candidate(Ballot),
-    Leader(Box<Leader>),
+    PreCandidate(VoteTally),
+    Candidate(VoteTally),
+    Leader(Box<LeaderState>),
 }
 
 /// The context of one step of the Raft core: the current time and the effect buffer.
-pub(super) struct Step<'a> {
-    pub(super) now: Now,
-    pub(super) effects: &'a mut Vec<Effect<RaftMessage>>,
+pub(super) struct RaftStepContext<'a> {
+    pub(super) now: StepTime,
+    pub(super) effects: &'a mut Vec<CoreEffect<RaftMessage>>,
 }
 
-impl Step<'_> {
-    pub(super) fn trace(&mut self, event: RaftEvent) {
-        self.effects.push(Effect::Trace(TraceEvent::Raft(event)));
+impl RaftStepContext<'_> {
+    pub(super) fn trace(&mut self, event: RaftNodeEvent) {
+        self.effects.push(CoreEffect::Trace(NodeTraceEvent::Raft(event)));
     }
 
-    pub(super) fn reply(&mut self, client: ClientRef, outcome: Outcome) {
-        self.effects.push(Effect::Reply { client, outcome });
+    pub(super) fn reply(&mut self, client: ClientRef, outcome: ReplyBody) {
+        self.effects.push(CoreEffect::Reply { client, outcome });
     }
 }
 
-impl Core for RaftCore {
+impl StoreCore for RaftCore {
     type Message = RaftMessage;
 
     fn load(&mut self, record: &[u8]) -> Result<(), String> {
@@ -106,23 +106,25 @@ impl Core for RaftCore {
 
     fn step(
         &mut self,
-        now: Now,
-        event: Event<RaftMessage>,
-        effects: &mut Vec<Effect<RaftMessage>>,
+        now: StepTime,
+        event: CoreEvent<RaftMessage>,
+        effects: &mut Vec<CoreEffect<RaftMessage>>,
     ) {
         if self.is_stopped {
             return;
         }
-        let step = &mut Step { now, effects };
+        let step = &mut RaftStepContext { now, effects };
         match event {
-            Event::Start { mono_offset_ns } => return self.start(step, mono_offset_ns),
-            Event::Durable { appended } => self.on_durable(step, appended),
-            Event::Request { client, header, body } => self.on_request(step, client, header, body),
-            Event::Message { from, message } => self.on_message(step, from, message),
-            Event::LinkUp { peer } => self.on_link(step, peer),
-            Event::Wake => {}
+            CoreEvent::Start { mono_offset_ns } => return self.start(step, mono_offset_ns),
+            CoreEvent::Durable { appended } => self.on_durable(step, appended),
+            CoreEvent::Request { client, header, body } => {
+                self.on_request(step, client, header, body)
+            }
+            CoreEvent::Message { from, message } => self.on_message(step, from, message),
+            CoreEvent::LinkUp { peer } => self.on_link_up(step, peer),
+            CoreEvent::Wake => {}
         }
-        self.keep_time(step);
+        self.handle_timers(step);
     }
 
     fn wake_at_ns(&self) -> Option<u64> {
@@ -130,13 +132,13 @@ impl Core for RaftCore {
             return None;
         }
         let role_ns = match &self.role {
-            Role::Leader(leader) => leader.wake_at_ns(),
+            RaftRole::Leader(leader) => leader.wake_at_ns(),
             _ => self.election_at_ns,
         };
         [
             Some(role_ns),
             Some(self.health_at_ns),
-            self.acquaintance.wake_at_ns(),
+            self.identities.wake_at_ns(),
             self.pending.wake_at_ns(),
             self.reads.wake_at_ns(),
             self.reads.forwarded.wake_at_ns(self.heartbeat_ns()),
@@ -154,12 +156,12 @@ impl Core for RaftCore {
         }
     }
 
-    fn standing(&self) -> Option<Standing> {
+    fn standing(&self) -> Option<RaftStatus> {
         let (index, membership) = self.configs.latest();
-        Some(Standing {
+        Some(RaftStatus {
             member: self.member().clone(),
             role: self.role_name().into(),
-            term: self.hard.term,
+            term: self.hard_state.term,
             leader: self.leader_node(),
             commit: self.commit,
             applied: self.applied,
@@ -172,17 +174,22 @@ impl Core for RaftCore {
         })
     }
 
-    fn sent(&self, _to: NodeIndex, message: &RaftMessage, stamp: Stamp) -> Option<TraceEvent> {
-        Some(TraceEvent::Raft(sent(message, stamp)))
+    fn sent(
+        &self,
+        _to: NodeIndex,
+        message: &RaftMessage,
+        stamp: FrameStamp,
+    ) -> Option<NodeTraceEvent> {
+        Some(NodeTraceEvent::Raft(send_event(message, stamp)))
     }
 
     fn received(
         &self,
         _from: NodeIndex,
         message: &RaftMessage,
-        stamp: Stamp,
-    ) -> Option<TraceEvent> {
-        Some(TraceEvent::Raft(received(message, stamp)))
+        stamp: FrameStamp,
+    ) -> Option<NodeTraceEvent> {
+        Some(NodeTraceEvent::Raft(receive_event(message, stamp)))
     }
 }
 
@@ -190,52 +197,52 @@ impl RaftCore {
     /// Creates the core for one incarnation. `config` must be validated, and `incarnation` must be
     /// durable and not used before. All randomness comes from `seed`.
     pub fn new(config: RaftConfig, incarnation: u64, seed: u64) -> RaftCore {
-        let mut chance = ChaCha8Rng::seed_from_u64(seed);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         // Use a separate stream per node and incarnation, so that nodes with the same seed do not
         // time out together or repeat their timeouts after a restart.
-        chance.set_stream(incarnation << 16 | u64::from(config.me.0));
+        rng.set_stream(incarnation << 16 | u64::from(config.me.0));
         RaftCore {
-            acquaintance: Acquaintance::new(&config),
+            identities: IdentityState::new(&config),
             config,
             incarnation,
-            chance,
-            hard: Hard::default(),
+            rng,
+            hard_state: HardState::default(),
             log: RaftLog::default(),
-            configs: Configs::new(0, Membership::default()),
-            machine: Machine::default(),
-            snapshot: Snapshot::default(),
+            configs: MembershipHistory::new(0, RaftMembership::default()),
+            machine: StateMachine::default(),
+            snapshot: RaftSnapshot::default(),
             incoming: None,
             commit: 0,
             applied: 0,
-            disk: Disk::default(),
-            role: Role::Follower,
+            disk: DurabilityTracker::default(),
+            role: RaftRole::Follower,
             leader: None,
-            loyal_until_ns: 0,
+            sticky_until_ns: 0,
             election_at_ns: 0,
-            pending: Pending::default(),
-            reads: OpenReads::default(),
+            pending: PendingCommands::default(),
+            reads: PendingReads::default(),
             handover: None,
             health_at_ns: 0,
-            messages: 0,
-            appends: 0,
+            n_messages: 0,
+            n_appends: 0,
             is_stopped: false,
         }
     }
 
     /// Returns whether `bug` is enabled; always false in a build without planted bugs.
-    pub(super) fn has(&self, bug: Bug) -> bool {
+    pub(super) fn has_bug(&self, bug: Bug) -> bool {
         self.config.planted.has(bug)
     }
 
     /// Returns the key-value state machine, with all entries applied so far.
-    pub fn machine(&self) -> &Machine {
+    pub fn machine(&self) -> &StateMachine {
         &self.machine
     }
 
     /// Returns the current term and the index and term of the last log entry; for tests and
     /// simulators.
-    pub fn progress(&self) -> (u64, Place) {
-        (self.hard.term, self.log.last())
+    pub fn progress(&self) -> (u64, LogPosition) {
+        (self.hard_state.term, self.log.last())
     }
 
     /// Returns the incarnation number that this core was created with.
@@ -244,19 +251,19 @@ impl RaftCore {
     }
 
     /// Returns this node's member ID.
-    pub fn member(&self) -> &Text {
-        &self.acquaintance.identity.member
+    pub fn member(&self) -> &SharedStr {
+        &self.identities.identity.member
     }
 
     /// Returns `follower`, `pre-candidate`, `candidate` or `leader`, or `learner` for a non-voting
     /// follower.
     pub fn role_name(&self) -> &'static str {
         match self.role {
-            Role::Leader(_) => "leader",
-            Role::Candidate(_) => "candidate",
-            Role::PreCandidate(_) => "pre-candidate",
-            Role::Follower if self.is_voter() => "follower",
-            Role::Follower => "learner",
+            RaftRole::Leader(_) => "leader",
+            RaftRole::Candidate(_) => "candidate",
+            RaftRole::PreCandidate(_) => "pre-candidate",
+            RaftRole::Follower if self.is_voter() => "follower",
+            RaftRole::Follower => "learner",
         }
     }
 
@@ -265,28 +272,28 @@ impl RaftCore {
     }
 
     /// Returns the name of the node that hosts the leader, to which clients can be redirected.
-    pub(super) fn leader_node(&self) -> Option<Text> {
-        let node = node_of(&self.config.nodes, self.leader.as_ref()?)?;
+    pub(super) fn leader_node(&self) -> Option<SharedStr> {
+        let node = node_of_member(&self.config.nodes, self.leader.as_ref()?)?;
         Some(self.config.nodes.name(node).clone())
     }
 
-    pub(super) fn set_role(&mut self, step: &mut Step<'_>, role: Role) {
+    pub(super) fn set_role(&mut self, step: &mut RaftStepContext<'_>, role: RaftRole) {
         self.role = role;
-        step.trace(RaftEvent::Role {
+        step.trace(RaftNodeEvent::Role {
             role: self.role_name(),
-            term: self.hard.term,
+            term: self.hard_state.term,
             last: self.log.last(),
         });
     }
 
     /// Restarts the election timer with a random duration of one to two minimum timeouts.
-    pub(super) fn reset_election_timer(&mut self, now: Now) {
+    pub(super) fn reset_election_timer(&mut self, now: StepTime) {
         let shortest_ns = self.config.election_ms.saturating_mul(NS_PER_MS);
-        let wait_ns = self.chance.random_range(shortest_ns..shortest_ns.saturating_mul(2));
+        let wait_ns = self.rng.random_range(shortest_ns..shortest_ns.saturating_mul(2));
         self.election_at_ns = now.mono_ns.saturating_add(wait_ns);
     }
 
-    pub(super) fn election_ns(&self) -> u64 {
+    pub(super) fn election_timeout_ns(&self) -> u64 {
         self.config.election_ms.saturating_mul(NS_PER_MS)
     }
 
@@ -294,47 +301,47 @@ impl RaftCore {
         self.config.heartbeat_ms.saturating_mul(NS_PER_MS)
     }
 
-    fn start(&mut self, step: &mut Step<'_>, mono_offset_ns: i64) {
-        let is_new = self.settle_identity();
+    fn start(&mut self, step: &mut RaftStepContext<'_>, mono_offset_ns: i64) {
+        let is_new = self.init_identity_if_new();
         self.trace_start(step, mono_offset_ns);
         if is_new {
             self.record_identity(step);
         }
         // The previous incarnation may have promised a leader not to vote for one election timeout.
         // That promise is not persisted, so assume that it was made.
-        self.loyal_until_ns = step.now.mono_ns.saturating_add(self.election_ns());
-        self.health_at_ns = step.now.mono_ns.saturating_add(HEALTH_EVERY_NS);
+        self.sticky_until_ns = step.now.mono_ns.saturating_add(self.election_timeout_ns());
+        self.health_at_ns = step.now.mono_ns.saturating_add(HEALTH_INTERVAL_NS);
         self.reset_election_timer(step.now);
     }
 
     /// Handles every timer that has expired.
-    fn keep_time(&mut self, step: &mut Step<'_>) {
+    fn handle_timers(&mut self, step: &mut RaftStepContext<'_>) {
         let now_ns = step.now.mono_ns;
-        self.end_late_commands(step);
-        self.end_late_reads(step);
-        self.tend_forwarded(step);
-        self.end_late_handover(step);
-        self.introduce_again(step);
+        self.expire_commands(step);
+        self.expire_reads(step);
+        self.advance_follower_reads(step);
+        self.expire_transfer_reply(step);
+        self.resend_introductions(step);
         match &self.role {
-            Role::Leader(_) => self.keep_leading(step),
-            _ if now_ns >= self.election_at_ns => self.campaign_first(step),
+            RaftRole::Leader(_) => self.tick_leader(step),
+            _ if now_ns >= self.election_at_ns => self.start_pre_vote(step),
             _ => {}
         }
         if now_ns >= self.health_at_ns {
-            self.health_at_ns = now_ns.saturating_add(HEALTH_EVERY_NS);
-            step.trace(RaftEvent::Health {
+            self.health_at_ns = now_ns.saturating_add(HEALTH_INTERVAL_NS);
+            step.trace(RaftNodeEvent::Health {
                 commit: self.commit,
                 applied: self.applied,
-                term: self.hard.term,
+                term: self.hard_state.term,
                 role: self.role_name(),
-                messages: self.messages,
-                appends: self.appends,
+                messages: self.n_messages,
+                appends: self.n_appends,
             });
         }
     }
 
-    fn on_link(&mut self, step: &mut Step<'_>, peer: NodeIndex) {
+    fn on_link_up(&mut self, step: &mut RaftStepContext<'_>, peer: NodeIndex) {
         self.introduce_to(step, peer);
-        self.send_again_to(step, peer);
+        self.retransmit_to_node(step, peer);
     }
 }

@@ -2,32 +2,33 @@
 
 use std::collections::BTreeSet;
 
-use super::core::{RaftCore, Step};
-use super::message::{RaftBody, RaftMessage};
-use crate::core::Stamp;
-use crate::members::Text;
-use crate::trace::{Origin, RaftEvent};
+use super::core::{RaftCore, RaftStepContext};
+use super::message::{RaftMessage, RaftMessageBody};
+use crate::core::FrameStamp;
+use crate::members::SharedStr;
+use crate::trace::{CommandOrigin, RaftNodeEvent};
 
 /// Builds the trace event for an outgoing message.
-pub(super) fn sent(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
+pub(super) fn send_event(message: &RaftMessage, stamp: FrameStamp) -> RaftNodeEvent {
     let (mut prev, mut last, mut commit, mut ok) = (None, None, None, None);
     match &message.body {
-        RaftBody::PreVote { last: place } | RaftBody::Vote { last: place, .. } => {
-            last = Some(*place)
+        RaftMessageBody::PreVote { last: position }
+        | RaftMessageBody::Vote { last: position, .. } => last = Some(*position),
+        RaftMessageBody::PreVoteReply { granted } | RaftMessageBody::VoteReply { granted } => {
+            ok = Some(*granted)
         }
-        RaftBody::PreVoteReply { granted } | RaftBody::VoteReply { granted } => ok = Some(*granted),
-        RaftBody::Append { prev: before, entries, commit: index } => {
+        RaftMessageBody::Append { prev: before, entries, commit: index } => {
             (prev, commit) = (Some(*before), Some(*index));
-            last = Some(entries.last().map_or(*before, |entry| entry.place()));
+            last = Some(entries.last().map_or(*before, |entry| entry.position()));
         }
-        RaftBody::Appended { last: place } => (last, ok) = (Some(*place), Some(true)),
-        RaftBody::Rejected { .. } => ok = Some(false),
-        RaftBody::Heartbeat { commit: index, .. } => commit = Some(*index),
-        RaftBody::Snapshot(part) => last = Some(part.last),
-        RaftBody::SnapshotReply { .. } => ok = Some(true),
+        RaftMessageBody::Appended { last: position } => (last, ok) = (Some(*position), Some(true)),
+        RaftMessageBody::Rejected { .. } => ok = Some(false),
+        RaftMessageBody::Heartbeat { commit: index, .. } => commit = Some(*index),
+        RaftMessageBody::Snapshot(part) => last = Some(part.last),
+        RaftMessageBody::SnapshotReply { .. } => ok = Some(true),
         _ => {}
     }
-    RaftEvent::Send {
+    RaftNodeEvent::Send {
         to: message.to.clone(),
         id: frame_id(message, stamp),
         m: message.body.kind(),
@@ -40,8 +41,8 @@ pub(super) fn sent(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
 }
 
 /// Builds the trace event for an incoming message.
-pub(super) fn received(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
-    RaftEvent::Receive {
+pub(super) fn receive_event(message: &RaftMessage, stamp: FrameStamp) -> RaftNodeEvent {
+    RaftNodeEvent::Receive {
         from: message.from.clone(),
         id: frame_id(message, stamp),
         m: message.body.kind(),
@@ -49,32 +50,32 @@ pub(super) fn received(message: &RaftMessage, stamp: Stamp) -> RaftEvent {
     }
 }
 
-fn frame_id(message: &RaftMessage, stamp: Stamp) -> Text {
+fn frame_id(message: &RaftMessage, stamp: FrameStamp) -> SharedStr {
     format!("{}/{}/{}", message.from, stamp.incarnation, stamp.lamport).into()
 }
 
 /// Returns the origin to trace for a command. It is empty outside a session, because retries have
 /// no exactly-once guarantee there.
-pub(super) fn origin_of_session(origin: Origin) -> Origin {
-    if origin.session.is_some() { origin } else { Origin::default() }
+pub(super) fn origin_if_in_session(origin: CommandOrigin) -> CommandOrigin {
+    if origin.session.is_some() { origin } else { CommandOrigin::default() }
 }
 
 impl RaftCore {
     /// Traces the state recovered from disk. The previous incarnation may have crashed between an
     /// fsync and its trace event.
-    pub(super) fn trace_start(&self, step: &mut Step<'_>, mono_offset_ns: i64) {
+    pub(super) fn trace_start(&self, step: &mut RaftStepContext<'_>, mono_offset_ns: i64) {
         let (_, membership) = self.configs.latest();
-        let list = |members: &BTreeSet<Text>| members.iter().cloned().collect();
-        step.trace(RaftEvent::RaftStart {
+        let list = |members: &BTreeSet<SharedStr>| members.iter().cloned().collect();
+        step.trace(RaftNodeEvent::RaftStart {
             member: self.member().clone(),
-            term: self.hard.term,
-            vote: self.hard.vote.clone(),
+            term: self.hard_state.term,
+            vote: self.hard_state.vote.clone(),
             base: self.log.base(),
             last: self.log.last(),
             commit: self.commit,
             applied: self.applied,
             state_hash: self.machine.hash(),
-            members: list(&membership.everybody()),
+            members: list(&membership.all_members()),
             voters: list(&membership.voters),
             voters_old: membership.voters_old.as_ref().map(list),
             learners: list(&membership.learners),
@@ -86,7 +87,7 @@ impl RaftCore {
             mono_offset_ns,
         });
         for entry in self.log.entries() {
-            step.trace(RaftEvent::Append {
+            step.trace(RaftNodeEvent::Append {
                 index: entry.index(),
                 term: entry.term(),
                 digest: entry.digest(),
@@ -96,6 +97,6 @@ impl RaftCore {
             });
         }
         let (upto, term_at) = self.log.last();
-        step.trace(RaftEvent::Fsync { upto, term_at, replayed: true });
+        step.trace(RaftNodeEvent::Fsync { upto, term_at, replayed: true });
     }
 }

@@ -3,22 +3,22 @@
 
 use std::collections::VecDeque;
 
-use super::config::node_of;
-use super::core::{Hard, RaftCore, Role, Step};
-use super::entry::{Command, Entry};
-use super::message::{RaftBody, RaftMessage};
-use super::record::{self, Record};
-use super::snapshot::Incoming;
+use super::config::node_of_member;
+use super::core::{HardState, RaftCore, RaftRole, RaftStepContext};
+use super::entry::{RaftCommand, RaftEntry};
+use super::message::{RaftMessage, RaftMessageBody};
+use super::record::{self, RaftRecord};
+use super::snapshot::IncomingSnapshot;
 use crate::bugs::Bug;
-use crate::core::Effect;
-use crate::members::Text;
-use crate::trace::{Place, RaftEvent};
+use crate::core::CoreEffect;
+use crate::members::SharedStr;
+use crate::trace::{LogPosition, RaftNodeEvent};
 
 /// An action that waits until a log record is durable.
 #[derive(Clone, Debug)]
-enum Deferred {
+enum DeferredAction {
     /// Trace the new term and vote.
-    Hard(Hard),
+    TraceHardState(HardState),
     /// Send a message to a peer.
     Send(RaftMessage),
     /// Count the candidate's vote for itself in this term.
@@ -27,27 +27,27 @@ enum Deferred {
 
 /// Tracks which of this incarnation's log records are durable, by the driver's record numbers.
 #[derive(Debug, Default)]
-pub(super) struct Disk {
+pub(super) struct DurabilityTracker {
     appended: u64,
     durable: u64,
     /// Number of the record that holds the current term and vote.
-    hard: u64,
-    waiting: VecDeque<(u64, Deferred)>,
+    hard_state_record: u64,
+    waiting: VecDeque<(u64, DeferredAction)>,
     /// Log entries that are not yet durable, each with its record number.
-    entries: VecDeque<(u64, Place)>,
+    entries: VecDeque<(u64, LogPosition)>,
     /// Index of the last durable log entry.
     pub(super) durable_index: u64,
 }
 
-impl Disk {
+impl DurabilityTracker {
     /// Marks the entries up to `last_index` as durable, because they were read from disk.
-    pub(super) fn loaded(&mut self, last_index: u64) {
+    pub(super) fn mark_loaded(&mut self, last_index: u64) {
         self.durable_index = last_index;
     }
 
     /// Records that a pending compaction replaces the log, which then ends at `last`. Retained
     /// entries can become durable before the compaction does.
-    pub(super) fn replaced(&mut self, last: Place, is_discarded: bool) {
+    pub(super) fn on_log_replaced(&mut self, last: LogPosition, is_discarded: bool) {
         if is_discarded {
             self.entries.clear();
             self.durable_index = 0;
@@ -57,7 +57,7 @@ impl Disk {
 }
 
 /// Pops the front of `queue` if its record number is at most `durable`.
-fn next_until<T>(queue: &mut VecDeque<(u64, T)>, durable: u64) -> Option<T> {
+fn pop_if_durable<T>(queue: &mut VecDeque<(u64, T)>, durable: u64) -> Option<T> {
     if queue.front()?.0 > durable {
         return None;
     }
@@ -66,46 +66,55 @@ fn next_until<T>(queue: &mut VecDeque<(u64, T)>, durable: u64) -> Option<T> {
 
 impl RaftCore {
     /// Appends a record to the write-ahead log.
-    pub(super) fn record(&mut self, step: &mut Step<'_>, record: &Record) {
-        step.effects.push(Effect::Append { record: record::encode(record) });
+    pub(super) fn append_record(&mut self, step: &mut RaftStepContext<'_>, record: &RaftRecord) {
+        step.effects.push(CoreEffect::Append { record: record::encode(record) });
         self.disk.appended += 1;
     }
 
     /// Replaces the whole write-ahead log with `records`.
-    pub(super) fn record_compaction(&mut self, step: &mut Step<'_>, records: Vec<Vec<u8>>) {
-        step.effects.push(Effect::Compact { records });
+    pub(super) fn write_compacted_log(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        records: Vec<Vec<u8>>,
+    ) {
+        step.effects.push(CoreEffect::Compact { records });
         self.disk.appended += 1;
     }
 
     /// Sets the term and vote, and persists both in one record.
-    pub(super) fn set_hard(&mut self, step: &mut Step<'_>, term: u64, vote: Option<Text>) {
-        self.hard = Hard { term, vote };
-        let record = self.hard_record();
-        self.record(step, &record);
-        self.disk.hard = self.disk.appended;
-        self.defer(Deferred::Hard(self.hard.clone()));
+    pub(super) fn set_hard_state(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        term: u64,
+        vote: Option<SharedStr>,
+    ) {
+        self.hard_state = HardState { term, vote };
+        let record = self.hard_state_record();
+        self.append_record(step, &record);
+        self.disk.hard_state_record = self.disk.appended;
+        self.defer(DeferredAction::TraceHardState(self.hard_state.clone()));
     }
 
     /// Builds the log record for the current term and vote.
-    pub(super) fn hard_record(&self) -> Record {
-        let Hard { term, vote } = self.hard.clone();
-        Record::Hard {
-            term: if self.has(Bug::R02) { 0 } else { term },
-            vote: vote.filter(|_| !self.has(Bug::R01) && !self.has(Bug::R02)),
+    pub(super) fn hard_state_record(&self) -> RaftRecord {
+        let HardState { term, vote } = self.hard_state.clone();
+        RaftRecord::Hard {
+            term: if self.has_bug(Bug::R02) { 0 } else { term },
+            vote: vote.filter(|_| !self.has_bug(Bug::R01) && !self.has_bug(Bug::R02)),
         }
     }
 
     /// Counts the candidate's vote for itself once that vote is durable.
     pub(super) fn defer_own_vote(&mut self) {
-        self.defer(Deferred::OwnVote { term: self.hard.term });
+        self.defer(DeferredAction::OwnVote { term: self.hard_state.term });
     }
 
     /// Appends an entry to the Raft log and persists it.
-    pub(super) fn push_entry(&mut self, step: &mut Step<'_>, entry: Entry) {
-        self.record(step, &Record::Entry(entry.clone()));
-        self.disk.entries.push_back((self.disk.appended, entry.place()));
-        self.appends += 1;
-        step.trace(RaftEvent::Append {
+    pub(super) fn push_entry(&mut self, step: &mut RaftStepContext<'_>, entry: RaftEntry) {
+        self.append_record(step, &RaftRecord::Entry(entry.clone()));
+        self.disk.entries.push_back((self.disk.appended, entry.position()));
+        self.n_appends += 1;
+        step.trace(RaftNodeEvent::Append {
             index: entry.index(),
             term: entry.term(),
             digest: entry.digest(),
@@ -113,7 +122,7 @@ impl RaftCore {
             origin: entry.command().origin(),
             replayed: false,
         });
-        if let Command::Config(membership) = entry.command() {
+        if let RaftCommand::Config(membership) = entry.command() {
             self.configs.push(entry.index(), membership.clone());
             self.trace_config(step, "appended");
         }
@@ -121,119 +130,137 @@ impl RaftCore {
     }
 
     /// Removes the log entries from index `from` onwards.
-    pub(super) fn truncate_log(&mut self, step: &mut Step<'_>, from: u64) {
-        self.record(step, &Record::Truncate { from });
+    pub(super) fn truncate_log(&mut self, step: &mut RaftStepContext<'_>, from: u64) {
+        self.append_record(step, &RaftRecord::Truncate { from });
         self.log.truncate(from);
         self.disk.entries.retain(|(_, (index, _))| *index < from);
         self.disk.durable_index = self.disk.durable_index.min(from - 1);
-        step.trace(RaftEvent::Truncate { from, term: self.hard.term });
-        if !self.has(Bug::R32) && self.configs.truncate(from) {
+        step.trace(RaftNodeEvent::Truncate { from, term: self.hard_state.term });
+        if !self.has_bug(Bug::R32) && self.configs.truncate(from) {
             self.trace_config(step, "truncated");
         }
     }
 
-    pub(super) fn on_durable(&mut self, step: &mut Step<'_>, appended: u64) {
+    pub(super) fn on_durable(&mut self, step: &mut RaftStepContext<'_>, appended: u64) {
         self.disk.durable = appended;
         let mut newest = None;
-        while let Some(place) = next_until(&mut self.disk.entries, appended) {
-            newest = Some(place);
+        while let Some(position) = pop_if_durable(&mut self.disk.entries, appended) {
+            newest = Some(position);
         }
-        if let Some((upto, term_at)) = newest.filter(|place| self.log.holds(*place)) {
+        if let Some((upto, term_at)) = newest.filter(|position| self.log.contains(*position)) {
             self.disk.durable_index = upto;
-            step.trace(RaftEvent::Fsync { upto, term_at, replayed: false });
+            step.trace(RaftNodeEvent::Fsync { upto, term_at, replayed: false });
         }
-        while let Some(deferred) = next_until(&mut self.disk.waiting, appended) {
-            self.carry_out(step, deferred);
+        while let Some(deferred) = pop_if_durable(&mut self.disk.waiting, appended) {
+            self.run_deferred(step, deferred);
         }
-        if matches!(self.role, Role::Leader(_)) {
-            self.commit_what_is_counted(step);
+        if matches!(self.role, RaftRole::Leader(_)) {
+            self.commit_replicated_entries(step);
         }
     }
 
-    fn carry_out(&mut self, step: &mut Step<'_>, deferred: Deferred) {
+    fn run_deferred(&mut self, step: &mut RaftStepContext<'_>, deferred: DeferredAction) {
         match deferred {
-            Deferred::Hard(Hard { term, vote }) => step.trace(RaftEvent::Hard { term, vote }),
+            DeferredAction::TraceHardState(HardState { term, vote }) => {
+                step.trace(RaftNodeEvent::Hard { term, vote })
+            }
             // A deferred message from an earlier term is obsolete.
-            Deferred::Send(message) if message.term < self.hard.term => {}
-            Deferred::Send(message) => self.let_go(step, message),
-            Deferred::OwnVote { term } if term == self.hard.term => {
+            DeferredAction::Send(message) if message.term < self.hard_state.term => {}
+            DeferredAction::Send(message) => self.emit_message(step, message),
+            DeferredAction::OwnVote { term } if term == self.hard_state.term => {
                 self.on_vote_reply(step, self.member().clone(), true)
             }
-            Deferred::OwnVote { .. } => {}
+            DeferredAction::OwnVote { .. } => {}
         }
     }
 
-    fn defer(&mut self, deferred: Deferred) {
+    fn defer(&mut self, deferred: DeferredAction) {
         self.disk.waiting.push_back((self.disk.appended, deferred));
     }
 
     /// Sends a message immediately; it must not depend on state that is not yet durable.
-    pub(super) fn send(&mut self, step: &mut Step<'_>, to: &Text, body: RaftBody) {
-        let message = self.message(to, self.hard.term, body);
-        self.let_go(step, message);
+    pub(super) fn send(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        to: &SharedStr,
+        body: RaftMessageBody,
+    ) {
+        let message = self.build_message(to, self.hard_state.term, body);
+        self.emit_message(step, message);
     }
 
     /// Sends a message immediately with an explicit term, for pre-votes and their replies.
     pub(super) fn send_with_term(
         &mut self,
-        step: &mut Step<'_>,
-        to: &Text,
+        step: &mut RaftStepContext<'_>,
+        to: &SharedStr,
         term: u64,
-        body: RaftBody,
+        body: RaftMessageBody,
     ) {
-        let message = self.message(to, term, body);
-        self.let_go(step, message);
+        let message = self.build_message(to, term, body);
+        self.emit_message(step, message);
     }
 
     /// Sends a message once the current term and vote are durable.
-    pub(super) fn send_after_hard(&mut self, step: &mut Step<'_>, to: &Text, body: RaftBody) {
-        if self.disk.durable >= self.disk.hard {
+    pub(super) fn send_when_hard_state_durable(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        to: &SharedStr,
+        body: RaftMessageBody,
+    ) {
+        if self.disk.durable >= self.disk.hard_state_record {
             self.send(step, to, body);
         } else {
-            self.send_after_all(step, to, body);
+            self.send_when_durable(step, to, body);
         }
     }
 
     /// Sends a message once all records appended so far are durable.
-    pub(super) fn send_after_all(&mut self, step: &mut Step<'_>, to: &Text, body: RaftBody) {
-        let message = self.message(to, self.hard.term, body);
-        if self.disk.durable >= self.disk.appended || self.has(Bug::R03) {
-            self.let_go(step, message);
+    pub(super) fn send_when_durable(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        to: &SharedStr,
+        body: RaftMessageBody,
+    ) {
+        let message = self.build_message(to, self.hard_state.term, body);
+        if self.disk.durable >= self.disk.appended || self.has_bug(Bug::R03) {
+            self.emit_message(step, message);
         } else {
-            self.defer(Deferred::Send(message));
+            self.defer(DeferredAction::Send(message));
         }
     }
 
-    fn message(&self, to: &Text, term: u64, body: RaftBody) -> RaftMessage {
+    fn build_message(&self, to: &SharedStr, term: u64, body: RaftMessageBody) -> RaftMessage {
         RaftMessage {
             from: self.member().clone(),
             to: to.clone(),
-            birth: self.acquaintance.identity.birth,
+            birth: self.identities.identity.birth,
             term,
             body,
         }
     }
 
-    fn let_go(&mut self, step: &mut Step<'_>, message: RaftMessage) {
+    fn emit_message(&mut self, step: &mut RaftStepContext<'_>, message: RaftMessage) {
         // Drop messages to a member on an unknown node, or to a former member on this very node.
-        let Some(to) = node_of(&self.config.nodes, &message.to).filter(|to| *to != self.config.me)
+        let Some(to) =
+            node_of_member(&self.config.nodes, &message.to).filter(|to| *to != self.config.me)
         else {
             return;
         };
-        self.messages += 1;
-        step.effects.push(Effect::Send { to, message });
+        self.n_messages += 1;
+        step.effects.push(CoreEffect::Send { to, message });
     }
 
     /// Replays one log record during startup.
     pub(super) fn load_record(&mut self, bytes: &[u8]) -> Result<(), String> {
         match record::decode(bytes)? {
-            Record::Identity(identity) => self.load_identity(identity),
-            Record::Confirmed {} => self.acquaintance.is_confirmed = true,
-            Record::Met { member, birth } => {
-                self.acquaintance.births.insert(member, birth);
+            RaftRecord::Identity(identity) => self.load_identity(identity),
+            RaftRecord::Confirmed {} => self.identities.is_confirmed = true,
+            RaftRecord::Met { member, birth } => {
+                self.identities.births.insert(member, birth);
             }
-            Record::Hard { term, vote } => self.hard = Hard { term, vote },
-            Record::Entry(entry) => {
+            RaftRecord::Hard { term, vote } => self.hard_state = HardState { term, vote },
+            RaftRecord::Entry(entry) => {
                 if entry.index() != self.log.last_index() + 1 {
                     let expected = self.log.last_index() + 1;
                     return Err(format!(
@@ -241,24 +268,24 @@ impl RaftCore {
                         entry.index()
                     ));
                 }
-                if let Command::Config(membership) = entry.command()
+                if let RaftCommand::Config(membership) = entry.command()
                     && entry.index() > self.snapshot.last.0
                 {
                     self.configs.push(entry.index(), membership.clone());
                 }
                 self.log.push(entry);
             }
-            Record::Truncate { from } => {
+            RaftRecord::Truncate { from } => {
                 self.log.truncate(from);
                 self.configs.truncate(from);
             }
-            Record::Snapshot { last, membership, length } => {
-                self.incoming = Some(Incoming::new(last, membership, length))
+            RaftRecord::Snapshot { last, membership, length } => {
+                self.incoming = Some(IncomingSnapshot::new(last, membership, length))
             }
-            Record::Part(part) => self.load_part(&part)?,
-            Record::Base(base) => self.log.reset(base),
+            RaftRecord::Part(part) => self.load_snapshot_chunk(&part)?,
+            RaftRecord::Base(base) => self.log.reset(base),
         }
-        self.disk.loaded(self.log.last_index());
+        self.disk.mark_loaded(self.log.last_index());
         Ok(())
     }
 }
@@ -270,12 +297,12 @@ mod tests {
     /// Such entries are acknowledged as soon as they are durable, so the trace must report that
     /// first.
     #[test]
-    fn entries_that_stay_behind_a_snapshot_do_not_wait_for_it() {
+    fn entries_retained_after_a_snapshot_become_durable_without_it() {
         let durable_with_the_first_record = |is_discarded| {
-            let mut disk = Disk { appended: 2, ..Disk::default() };
+            let mut disk = DurabilityTracker { appended: 2, ..DurabilityTracker::default() };
             disk.entries.push_back((1, (73, 1)));
-            disk.replaced((73, 1), is_discarded);
-            next_until(&mut disk.entries, 1)
+            disk.on_log_replaced((73, 1), is_discarded);
+            pop_if_durable(&mut disk.entries, 1)
         };
         assert_eq!(durable_with_the_first_record(false), Some((73, 1)));
         assert_eq!(durable_with_the_first_record(true), None);

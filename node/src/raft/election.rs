@@ -4,38 +4,38 @@
 
 use std::collections::BTreeSet;
 
-use super::core::{RaftCore, Role, Step};
-use super::message::RaftBody;
+use super::core::{RaftCore, RaftRole, RaftStepContext};
+use super::message::RaftMessageBody;
 use crate::bugs::Bug;
-use crate::core::Now;
-use crate::members::Text;
-use crate::trace::Place;
+use crate::core::StepTime;
+use crate::members::SharedStr;
+use crate::trace::LogPosition;
 
 /// The members that have granted their vote or pre-vote so far.
 #[derive(Debug, Default)]
-pub(super) struct Ballot {
-    granted: BTreeSet<Text>,
+pub(super) struct VoteTally {
+    granted: BTreeSet<SharedStr>,
 }
 
 impl RaftCore {
     /// Returns whether this node withholds its vote (leader stickiness): it is the leader, or heard
     /// from one within the minimum election timeout.
-    pub(super) fn is_loyal(&self, now: Now) -> bool {
-        matches!(self.role, Role::Leader(_)) || now.mono_ns < self.loyal_until_ns
+    pub(super) fn has_recent_leader(&self, now: StepTime) -> bool {
+        matches!(self.role, RaftRole::Leader(_)) || now.mono_ns < self.sticky_until_ns
     }
 
     /// Returns whether a log that ends at this index and term is at least as up to date as the
     /// local log: the higher last term wins, then the longer log.
-    fn is_up_to_date(&self, (index, term): Place) -> bool {
+    fn is_up_to_date(&self, (index, term): LogPosition) -> bool {
         let (own_index, own_term) = self.log.last();
-        (term, index) >= (own_term, own_index) || self.has(Bug::R05)
+        (term, index) >= (own_term, own_index) || self.has_bug(Bug::R05)
     }
 
     /// Returns whether this node's vote in the current term is still available or already went to
     /// `candidate`.
-    fn may_vote_for(&self, candidate: &Text) -> bool {
-        match &self.hard.vote {
-            Some(vote) => vote == candidate || self.has(Bug::R07),
+    fn may_vote_for(&self, candidate: &SharedStr) -> bool {
+        match &self.hard_state.vote {
+            Some(vote) => vote == candidate || self.has_bug(Bug::R07),
             None => self.leader.is_none(),
         }
     }
@@ -43,114 +43,136 @@ impl RaftCore {
     /// Returns whether this node can start an election. A voter can. So can a node whose removal is
     /// not known to be committed, because the others may need its log to commit it (Ongaro 2014,
     /// §4.2.2).
-    fn may_stand(&self) -> bool {
+    fn may_campaign(&self) -> bool {
         let (index, _) = self.configs.latest();
         let is_perhaps_a_voter =
-            index > self.commit && self.configs.at(self.commit).is_voter(self.member());
-        self.acquaintance.is_confirmed && (self.is_voter() || is_perhaps_a_voter)
+            index > self.commit && self.configs.effective_at(self.commit).is_voter(self.member());
+        self.identities.is_confirmed && (self.is_voter() || is_perhaps_a_voter)
     }
 
     /// Starts a pre-vote after an election timeout, to learn whether this node could win before it
     /// increments the term.
-    pub(super) fn campaign_first(&mut self, step: &mut Step<'_>) {
+    pub(super) fn start_pre_vote(&mut self, step: &mut RaftStepContext<'_>) {
         self.reset_election_timer(step.now);
-        if !self.may_stand() {
+        if !self.may_campaign() {
             return;
         }
         self.leader = None;
         let granted = BTreeSet::from([self.member().clone()]);
-        self.set_role(step, Role::PreCandidate(Ballot { granted }));
+        self.set_role(step, RaftRole::PreCandidate(VoteTally { granted }));
         let last = self.log.last();
         for voter in self.other_voters() {
-            self.send_with_term(step, &voter, self.hard.term + 1, RaftBody::PreVote { last });
+            self.send_with_term(
+                step,
+                &voter,
+                self.hard_state.term + 1,
+                RaftMessageBody::PreVote { last },
+            );
         }
         self.count_pre_votes(step);
     }
 
     /// Starts an election in the next term. The node's own vote is durable before it counts and
     /// before any vote request is sent.
-    pub(super) fn campaign(&mut self, step: &mut Step<'_>, transfer: bool) {
+    pub(super) fn start_election(&mut self, step: &mut RaftStepContext<'_>, is_transfer: bool) {
         self.leader = None;
         self.reset_election_timer(step.now);
         let member = self.member().clone();
-        self.set_hard(step, self.hard.term + 1, Some(member));
-        self.set_role(step, Role::Candidate(Ballot::default()));
+        self.set_hard_state(step, self.hard_state.term + 1, Some(member));
+        self.set_role(step, RaftRole::Candidate(VoteTally::default()));
         self.defer_own_vote();
         let last = self.log.last();
         for voter in self.other_voters() {
-            self.send_after_all(step, &voter, RaftBody::Vote { last, transfer });
+            self.send_when_durable(
+                step,
+                &voter,
+                RaftMessageBody::Vote { last, transfer: is_transfer },
+            );
         }
     }
 
-    fn other_voters(&self) -> Vec<Text> {
+    fn other_voters(&self) -> Vec<SharedStr> {
         let (_, membership) = self.configs.latest();
-        let everybody = membership.everybody().into_iter();
-        everybody.filter(|member| membership.is_voter(member) && member != self.member()).collect()
+        let members = membership.all_members().into_iter();
+        members.filter(|member| membership.is_voter(member) && member != self.member()).collect()
     }
 
-    pub(super) fn on_pre_vote(&mut self, step: &mut Step<'_>, from: &Text, term: u64, last: Place) {
-        let granted = term > self.hard.term && self.is_up_to_date(last) && !self.is_loyal(step.now);
-        let term = if granted { term } else { self.hard.term };
-        self.send_with_term(step, from, term, RaftBody::PreVoteReply { granted });
+    pub(super) fn on_pre_vote(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        from: &SharedStr,
+        term: u64,
+        last: LogPosition,
+    ) {
+        let granted = term > self.hard_state.term
+            && self.is_up_to_date(last)
+            && !self.has_recent_leader(step.now);
+        let term = if granted { term } else { self.hard_state.term };
+        self.send_with_term(step, from, term, RaftMessageBody::PreVoteReply { granted });
     }
 
     pub(super) fn on_pre_vote_reply(
         &mut self,
-        step: &mut Step<'_>,
-        from: Text,
+        step: &mut RaftStepContext<'_>,
+        from: SharedStr,
         term: u64,
         granted: bool,
     ) {
-        if let Role::PreCandidate(ballot) = &mut self.role
+        if let RaftRole::PreCandidate(ballot) = &mut self.role
             && granted
-            && term == self.hard.term + 1
+            && term == self.hard_state.term + 1
         {
             ballot.granted.insert(from);
             self.count_pre_votes(step);
         }
     }
 
-    fn count_pre_votes(&mut self, step: &mut Step<'_>) {
-        if let Role::PreCandidate(ballot) = &self.role
-            && self.is_elected(ballot)
+    fn count_pre_votes(&mut self, step: &mut RaftStepContext<'_>) {
+        if let RaftRole::PreCandidate(ballot) = &self.role
+            && self.has_vote_quorum(ballot)
         {
-            self.campaign(step, false);
+            self.start_election(step, false);
         }
     }
 
     pub(super) fn on_vote(
         &mut self,
-        step: &mut Step<'_>,
-        from: &Text,
-        last: Place,
+        step: &mut RaftStepContext<'_>,
+        from: &SharedStr,
+        last: LogPosition,
         transfer: bool,
     ) {
-        let is_free = transfer || !self.is_loyal(step.now);
+        let is_free = transfer || !self.has_recent_leader(step.now);
         let granted = is_free && self.may_vote_for(from) && self.is_up_to_date(last);
         if granted {
-            if self.hard.vote.as_ref() != Some(from) {
-                self.set_hard(step, self.hard.term, Some(from.clone()));
+            if self.hard_state.vote.as_ref() != Some(from) {
+                self.set_hard_state(step, self.hard_state.term, Some(from.clone()));
             }
             self.reset_election_timer(step.now);
         }
-        self.send_after_hard(step, from, RaftBody::VoteReply { granted });
+        self.send_when_hard_state_durable(step, from, RaftMessageBody::VoteReply { granted });
     }
 
-    pub(super) fn on_vote_reply(&mut self, step: &mut Step<'_>, from: Text, granted: bool) {
-        let Role::Candidate(ballot) = &mut self.role else { return };
+    pub(super) fn on_vote_reply(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        from: SharedStr,
+        granted: bool,
+    ) {
+        let RaftRole::Candidate(ballot) = &mut self.role else { return };
         if granted {
             ballot.granted.insert(from);
         }
-        if let Role::Candidate(ballot) = &self.role
-            && self.is_elected(ballot)
+        if let RaftRole::Candidate(ballot) = &self.role
+            && self.has_vote_quorum(ballot)
         {
-            self.lead(step);
+            self.become_leader(step);
         }
     }
 
-    fn is_elected(&self, ballot: &Ballot) -> bool {
-        let granted = |voter: &Text| ballot.granted.contains(voter);
-        let membership = self.quorums();
-        membership.is_quorum(granted) || (self.has(Bug::R08) && membership.is_half(granted))
+    fn has_vote_quorum(&self, ballot: &VoteTally) -> bool {
+        let granted = |voter: &SharedStr| ballot.granted.contains(voter);
+        let membership = self.quorum_config();
+        membership.is_quorum(granted) || (self.has_bug(Bug::R08) && membership.is_half(granted))
     }
 }

@@ -12,29 +12,29 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::hash::fnv1a;
-use super::membership::Membership;
-use crate::members::Text;
-use crate::message::Part;
-use crate::trace::{Hash64, Origin, Place};
+use super::membership::RaftMembership;
+use crate::members::SharedStr;
+use crate::message::TransactionPart;
+use crate::trace::{CommandOrigin, Hash64, LogPosition};
 
 /// The payload of a log entry. An unknown kind is a decoding error and is never skipped, because
 /// all nodes must apply the same commands.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Command {
+pub enum RaftCommand {
     /// The first entry of a leader's term, which also records the members' data IDs known to the
     /// leader.
     Noop {
         /// Each member's data directory ID; see [`super::RaftConfig::birth`].
-        births: BTreeMap<Text, u64>,
+        births: BTreeMap<SharedStr, u64>,
     },
     /// A new cluster configuration.
-    Config(Membership),
+    Config(RaftMembership),
     /// Opens a session.
     Open {
         /// The client's name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        client: Option<Text>,
+        client: Option<SharedStr>,
         /// The client's sequence number for the request.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sequence: Option<u64>,
@@ -46,7 +46,7 @@ pub enum Command {
     Write {
         /// The client's name.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        client: Option<Text>,
+        client: Option<SharedStr>,
         /// The client's sequence number for the request.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         sequence: Option<u64>,
@@ -54,121 +54,121 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         session: Option<u64>,
         /// The modification to apply.
-        operation: Operation,
+        operation: WriteOperation,
     },
 }
 
 /// A modification of the key-value state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Operation {
+pub enum WriteOperation {
     /// Write a key.
     Put {
         /// The key to write.
-        key: Text,
+        key: SharedStr,
         /// The value to write.
-        value: Text,
+        value: SharedStr,
     },
     /// Compare-and-set: write a key if it holds the expected value.
     Cas {
         /// The key to compare and write.
-        key: Text,
+        key: SharedStr,
         /// The expected value; `None` means that the key must not exist.
-        expect: Option<Text>,
+        expect: Option<SharedStr>,
         /// The value to write if the comparison succeeds.
-        value: Text,
+        value: SharedStr,
     },
     /// Remove a key.
     Delete {
         /// The key to remove.
-        key: Text,
+        key: SharedStr,
     },
     /// Append text to a key's value.
     Append {
         /// The key to append to.
-        key: Text,
+        key: SharedStr,
         /// The text to append.
-        value: Text,
+        value: SharedStr,
     },
     /// Read and write several keys atomically.
     Transaction {
         /// The micro-operations, in execution order.
-        parts: Vec<Part>,
+        parts: Vec<TransactionPart>,
     },
 }
 
-impl Operation {
+impl WriteOperation {
     /// Returns the name of the corresponding client request, such as `put`.
     pub fn name(&self) -> &'static str {
         match self {
-            Operation::Put { .. } => "put",
-            Operation::Cas { .. } => "cas",
-            Operation::Delete { .. } => "delete",
-            Operation::Append { .. } => "append",
-            Operation::Transaction { .. } => "transaction",
+            WriteOperation::Put { .. } => "put",
+            WriteOperation::Cas { .. } => "cas",
+            WriteOperation::Delete { .. } => "delete",
+            WriteOperation::Append { .. } => "append",
+            WriteOperation::Transaction { .. } => "transaction",
         }
     }
 }
 
-impl Command {
+impl RaftCommand {
     /// Returns the command's kind as named in the trace.
     pub fn kind(&self) -> &'static str {
         match self {
-            Command::Noop { .. } => "noop",
-            Command::Config(_) => "config",
-            Command::Open { .. } => "session",
-            Command::Write { .. } => "command",
+            RaftCommand::Noop { .. } => "noop",
+            RaftCommand::Config(_) => "config",
+            RaftCommand::Open { .. } => "session",
+            RaftCommand::Write { .. } => "command",
         }
     }
 
     /// Returns the client, sequence number and session that issued the command; empty for internal
     /// commands.
-    pub fn origin(&self) -> Origin {
+    pub fn origin(&self) -> CommandOrigin {
         match self {
-            Command::Noop { .. } | Command::Config(_) => Origin::default(),
-            Command::Open { client, sequence, .. } => {
-                Origin { client: client.clone(), sequence: *sequence, session: None }
+            RaftCommand::Noop { .. } | RaftCommand::Config(_) => CommandOrigin::default(),
+            RaftCommand::Open { client, sequence, .. } => {
+                CommandOrigin { client: client.clone(), sequence: *sequence, session: None }
             }
-            Command::Write { client, sequence, session, .. } => {
-                Origin { client: client.clone(), sequence: *sequence, session: *session }
+            RaftCommand::Write { client, sequence, session, .. } => {
+                CommandOrigin { client: client.clone(), sequence: *sequence, session: *session }
             }
         }
     }
 
     /// Returns the name of the client request that produced the command.
-    pub fn request(&self) -> &'static str {
+    pub fn request_name(&self) -> &'static str {
         match self {
-            Command::Noop { .. } => "noop",
-            Command::Config(_) => "change",
-            Command::Open { .. } => "session",
-            Command::Write { operation, .. } => operation.name(),
+            RaftCommand::Noop { .. } => "noop",
+            RaftCommand::Config(_) => "change",
+            RaftCommand::Open { .. } => "session",
+            RaftCommand::Write { operation, .. } => operation.name(),
         }
     }
 }
 
 /// A Raft log entry; cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Entry(Arc<Content>);
+pub struct RaftEntry(Arc<RaftEntryData>);
 
 #[derive(Debug)]
-struct Content {
+struct RaftEntryData {
     index: u64,
     term: u64,
-    command: Command,
+    command: RaftCommand,
     text: Box<RawValue>,
     digest: u64,
 }
 
-impl Entry {
+impl RaftEntry {
     /// Creates an entry, which encodes `command` and computes its digest.
-    pub fn new(index: u64, term: u64, command: Command) -> Entry {
+    pub fn new(index: u64, term: u64, command: RaftCommand) -> RaftEntry {
         let text = to_raw_value(&command).expect("a command is plain data");
-        Entry::of(index, term, command, text)
+        RaftEntry::from_encoded(index, term, command, text)
     }
 
-    fn of(index: u64, term: u64, command: Command, text: Box<RawValue>) -> Entry {
+    fn from_encoded(index: u64, term: u64, command: RaftCommand, text: Box<RawValue>) -> RaftEntry {
         let digest = fnv1a(text.get().as_bytes());
-        Entry(Arc::new(Content { index, term, command, text, digest }))
+        RaftEntry(Arc::new(RaftEntryData { index, term, command, text, digest }))
     }
 
     /// Returns the entry's log index, starting at 1.
@@ -182,12 +182,12 @@ impl Entry {
     }
 
     /// Returns the entry's index and term.
-    pub fn place(&self) -> Place {
+    pub fn position(&self) -> LogPosition {
         (self.0.index, self.0.term)
     }
 
     /// Returns the decoded command.
-    pub fn command(&self) -> &Command {
+    pub fn command(&self) -> &RaftCommand {
         &self.0.command
     }
 
@@ -202,26 +202,26 @@ impl Entry {
     }
 }
 
-impl PartialEq for Entry {
-    fn eq(&self, other: &Entry) -> bool {
-        self.place() == other.place() && self.0.text.get() == other.0.text.get()
+impl PartialEq for RaftEntry {
+    fn eq(&self, other: &RaftEntry) -> bool {
+        self.position() == other.position() && self.0.text.get() == other.0.text.get()
     }
 }
 
-impl Eq for Entry {}
+impl Eq for RaftEntry {}
 
-impl Serialize for Entry {
+impl Serialize for RaftEntry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         (self.0.index, self.0.term, &self.0.text).serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Entry {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entry, D::Error> {
+impl<'de> Deserialize<'de> for RaftEntry {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RaftEntry, D::Error> {
         let (index, term, text): (u64, u64, Box<RawValue>) =
             Deserialize::deserialize(deserializer)?;
         let command = serde_json::from_str(text.get()).map_err(D::Error::custom)?;
-        Ok(Entry::of(index, term, command, text))
+        Ok(RaftEntry::from_encoded(index, term, command, text))
     }
 }
 
@@ -230,23 +230,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_fixed_for_ever_and_keeps_its_bytes() {
-        let entry = Entry::new(
+    fn the_entry_encoding_is_stable_and_preserves_its_bytes() {
+        let entry = RaftEntry::new(
             7,
             3,
-            Command::Write {
+            RaftCommand::Write {
                 client: Some("c7".into()),
                 sequence: Some(3),
                 session: Some(6),
-                operation: Operation::Cas { key: "k".into(), expect: None, value: "v".into() },
+                operation: WriteOperation::Cas { key: "k".into(), expect: None, value: "v".into() },
             },
         );
         let text = r#"[7,3,{"write":{"client":"c7","sequence":3,"session":6,"operation":{"cas":{"key":"k","expect":null,"value":"v"}}}}]"#;
         assert_eq!(serde_json::to_string(&entry).unwrap(), text);
-        let read: Entry = serde_json::from_str(text).unwrap();
+        let read: RaftEntry = serde_json::from_str(text).unwrap();
         assert_eq!((&read, read.digest()), (&entry, entry.digest()));
         let spaced = r#"[7, 3, {"noop": {"births":{}, "later": 1}}]"#;
-        let read: Entry = serde_json::from_str(spaced).unwrap();
+        let read: RaftEntry = serde_json::from_str(spaced).unwrap();
         assert_eq!(
             read.digest().0,
             fnv1a(br#"{"noop": {"births":{}, "later": 1}}"#),
@@ -255,23 +255,24 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_fixed_for_ever_and_an_unknown_part_is_refused() {
+    fn the_transaction_encoding_is_stable_and_rejects_unknown_parts() {
         let text = r#"[8,3,{"write":{"operation":{"transaction":{"parts":[{"get":{"key":"x"}},{"put":{"key":"x","value":"1"}},{"append":{"key":"l","value":"1,"}},{"add":{"key":"a","amount":-5,"opening":100}}]}}}}]"#;
-        let read: Entry = serde_json::from_str(text).unwrap();
-        let Command::Write { operation: Operation::Transaction { parts }, .. } = read.command()
+        let read: RaftEntry = serde_json::from_str(text).unwrap();
+        let RaftCommand::Write { operation: WriteOperation::Transaction { parts }, .. } =
+            read.command()
         else {
             panic!("{:?}", read.command())
         };
         assert_eq!(parts.len(), 4);
-        let again = Entry::new(8, 3, read.command().clone());
+        let again = RaftEntry::new(8, 3, read.command().clone());
         assert_eq!(serde_json::to_string(&again).unwrap(), text);
         let unknown = text.replace("\"append\"", "\"prepend\"");
-        assert!(serde_json::from_str::<Entry>(&unknown).is_err());
+        assert!(serde_json::from_str::<RaftEntry>(&unknown).is_err());
     }
 
     #[test]
     fn refuses_a_command_that_it_does_not_know() {
-        assert!(serde_json::from_str::<Entry>(r#"[7,3,{"transaction":{}}]"#).is_err());
-        assert!(serde_json::from_str::<Entry>(r#"[7,3]"#).is_err());
+        assert!(serde_json::from_str::<RaftEntry>(r#"[7,3,{"transaction":{}}]"#).is_err());
+        assert!(serde_json::from_str::<RaftEntry>(r#"[7,3]"#).is_err());
     }
 }

@@ -4,54 +4,54 @@
 
 use std::collections::BTreeMap;
 
-use super::core::{RaftCore, Step};
-use super::message::RaftBody;
-use super::reads::Asker;
-use crate::core::Now;
-use crate::members::Text;
+use super::core::{RaftCore, RaftStepContext};
+use super::message::RaftMessageBody;
+use super::reads::ReadRequester;
+use crate::core::StepTime;
+use crate::members::SharedStr;
 
 /// Number of heartbeat intervals after which an unanswered read-index request is resent.
-const PATIENCE_HEARTBEATS: u64 = 3;
+const RETRY_AFTER_HEARTBEATS: u64 = 3;
 
 /// The reads on a follower that wait for a read index, or for that index to be applied.
 #[derive(Debug, Default)]
-pub(super) struct Forwarded {
+pub(super) struct FollowerReads {
     /// Reads that arrived after the in-flight read-index request was sent.
     waiting: Vec<u64>,
-    asked: Option<Question>,
+    in_flight: Option<ReadIndexRequest>,
     /// Number of read-index requests in this incarnation.
-    asked_count: u64,
+    n_requests: u64,
     /// Reads that wait for their read index to be applied, by that index.
-    named: BTreeMap<u64, Vec<u64>>,
+    awaiting_apply: BTreeMap<u64, Vec<u64>>,
 }
 
 /// A follower's request to the leader for a read index.
 #[derive(Debug)]
-struct Question {
+struct ReadIndexRequest {
     /// Unique across this node's incarnations, because the response to an older request could carry
     /// a stale index.
     id: u64,
-    asked_ns: u64,
+    sent_ns: u64,
     /// The reads that arrived before the request was first sent.
     reads: Vec<u64>,
 }
 
-impl Forwarded {
+impl FollowerReads {
     /// Returns the time at which the in-flight request, if any, must be resent.
     pub(super) fn wake_at_ns(&self, heartbeat_ns: u64) -> Option<u64> {
-        let question = self.asked.as_ref()?;
-        Some(question.asked_ns.saturating_add(heartbeat_ns.saturating_mul(PATIENCE_HEARTBEATS)))
+        let request = self.in_flight.as_ref()?;
+        Some(request.sent_ns.saturating_add(heartbeat_ns.saturating_mul(RETRY_AFTER_HEARTBEATS)))
     }
 
-    pub(super) fn wait(&mut self, read: u64) {
+    pub(super) fn enqueue(&mut self, read: u64) {
         self.waiting.push(read);
     }
 
     /// Removes and returns all waiting reads, from every stage.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         let mut reads = std::mem::take(&mut self.waiting);
-        reads.extend(self.asked.take().into_iter().flat_map(|question| question.reads));
-        reads.extend(std::mem::take(&mut self.named).into_values().flatten());
+        reads.extend(self.in_flight.take().into_iter().flat_map(|request| request.reads));
+        reads.extend(std::mem::take(&mut self.awaiting_apply).into_values().flatten());
         reads.sort_unstable();
         reads
     }
@@ -60,81 +60,95 @@ impl Forwarded {
 impl RaftCore {
     /// Requests a read index from the leader, unless a request is in flight. One request serves all
     /// reads that arrived before it.
-    pub(super) fn ask_leader(&mut self, step: &mut Step<'_>) {
+    pub(super) fn request_read_index(&mut self, step: &mut RaftStepContext<'_>) {
         let Some(leader) = self.leader.clone() else { return };
         let forwarded = &mut self.reads.forwarded;
-        if forwarded.asked.is_some() || forwarded.waiting.is_empty() {
+        if forwarded.in_flight.is_some() || forwarded.waiting.is_empty() {
             return;
         }
-        forwarded.asked_count += 1;
-        let id = self.incarnation << 32 | forwarded.asked_count;
-        forwarded.asked = Some(Question {
+        forwarded.n_requests += 1;
+        let id = self.incarnation << 32 | forwarded.n_requests;
+        forwarded.in_flight = Some(ReadIndexRequest {
             id,
-            asked_ns: step.now.mono_ns,
+            sent_ns: step.now.mono_ns,
             reads: std::mem::take(&mut forwarded.waiting),
         });
-        self.send(step, &leader, RaftBody::AskIndex { id });
+        self.send(step, &leader, RaftMessageBody::AskIndex { id });
     }
 
     /// Resends an overdue read-index request. It keeps its ID, because on a slow link the first
     /// response may still arrive, and any response is recent enough for the request's reads.
-    fn ask_again(&mut self, step: &mut Step<'_>) {
+    fn resend_read_index_request(&mut self, step: &mut RaftStepContext<'_>) {
         let Some(leader) = self.leader.clone() else {
             // No leader is known, so the reads wait for the next one, without a retry timer.
             let forwarded = &mut self.reads.forwarded;
-            let late = forwarded.asked.take().map(|question| question.reads).unwrap_or_default();
+            let late = forwarded.in_flight.take().map(|request| request.reads).unwrap_or_default();
             return forwarded.waiting.extend(late);
         };
-        let Some(question) = &mut self.reads.forwarded.asked else { return };
-        question.asked_ns = step.now.mono_ns;
-        let id = question.id;
-        self.send(step, &leader, RaftBody::AskIndex { id });
+        let Some(request) = &mut self.reads.forwarded.in_flight else { return };
+        request.sent_ns = step.now.mono_ns;
+        let id = request.id;
+        self.send(step, &leader, RaftMessageBody::AskIndex { id });
     }
 
     /// Handles a follower's read-index request, which the leader confirms like a client's read.
-    pub(super) fn on_ask_index(&mut self, step: &mut Step<'_>, from: Text, id: u64) {
-        if self.leading().is_some() {
-            self.begin_confirmed_read(step, Asker::Member { member: from, id });
+    pub(super) fn on_read_index_request(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        from: SharedStr,
+        id: u64,
+    ) {
+        if self.leader_state().is_some() {
+            self.begin_read_index(step, ReadRequester::Member { member: from, id });
         }
     }
 
     /// Handles the leader's read index, which covers everything committed before the request's
     /// reads began.
-    pub(super) fn on_index(&mut self, step: &mut Step<'_>, id: u64, index: u64) {
+    pub(super) fn on_read_index_reply(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        id: u64,
+        index: u64,
+    ) {
         let forwarded = &mut self.reads.forwarded;
-        let Some(question) = forwarded.asked.take_if(|question| question.id == id) else {
+        let Some(request) = forwarded.in_flight.take_if(|request| request.id == id) else {
             return;
         };
-        forwarded.named.entry(index).or_default().extend(question.reads);
-        self.serve_what_is_applied(step);
-        self.ask_leader(step);
+        forwarded.awaiting_apply.entry(index).or_default().extend(request.reads);
+        self.serve_applied_reads(step);
+        self.request_read_index(step);
     }
 
     /// Serves the follower reads whose read index this node has applied.
-    pub(super) fn serve_what_is_applied(&mut self, step: &mut Step<'_>) {
-        while let Some(entry) =
-            self.reads.forwarded.named.first_entry().filter(|entry| *entry.key() <= self.applied)
+    pub(super) fn serve_applied_reads(&mut self, step: &mut RaftStepContext<'_>) {
+        while let Some(entry) = self
+            .reads
+            .forwarded
+            .awaiting_apply
+            .first_entry()
+            .filter(|entry| *entry.key() <= self.applied)
         {
             let (index, reads) = entry.remove_entry();
-            self.serve_all(step, reads, index);
+            self.serve_reads(step, reads, index);
         }
     }
 
     /// Advances the follower reads after time has passed or the role has changed.
-    pub(super) fn tend_forwarded(&mut self, step: &mut Step<'_>) {
-        if self.leading().is_some() {
+    pub(super) fn advance_follower_reads(&mut self, step: &mut RaftStepContext<'_>) {
+        if self.leader_state().is_some() {
             // This node has become the leader, so it confirms the reads itself.
             let reads = self.reads.forwarded.take_all();
-            self.reads.wait(reads);
-            return self.ask_for_reads(step);
+            self.reads.queue_for_next_round(reads);
+            return self.start_read_round(step);
         }
-        if self.is_overdue(step.now) {
-            self.ask_again(step);
+        if self.is_read_index_overdue(step.now) {
+            self.resend_read_index_request(step);
         }
-        self.ask_leader(step);
+        self.request_read_index(step);
     }
 
-    fn is_overdue(&self, now: Now) -> bool {
+    fn is_read_index_overdue(&self, now: StepTime) -> bool {
         let due_ns = self.reads.forwarded.wake_at_ns(self.heartbeat_ns());
         due_ns.is_some_and(|due_ns| now.mono_ns >= due_ns)
     }

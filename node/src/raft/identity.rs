@@ -14,37 +14,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::config::RaftConfig;
-use super::core::{RaftCore, Step};
-use super::membership::{Configs, Membership};
-use super::message::RaftBody;
-use super::record::{Identity, Record};
-use crate::core::Effect;
-use crate::members::{NodeIndex, Text};
+use super::core::{RaftCore, RaftStepContext};
+use super::membership::{MembershipHistory, RaftMembership};
+use super::message::RaftMessageBody;
+use super::record::{MemberIdentity, RaftRecord};
+use crate::core::CoreEffect;
+use crate::members::{NodeIndex, SharedStr};
 
 /// This member's identity and the birth IDs (data directory IDs) of its peers.
 #[derive(Debug)]
-pub(super) struct Acquaintance {
-    pub(super) identity: Identity,
+pub(super) struct IdentityState {
+    pub(super) identity: MemberIdentity,
     /// True once an identity has been loaded or created.
     is_loaded: bool,
     /// Birth ID of each known peer.
-    pub(super) births: BTreeMap<Text, u64>,
+    pub(super) births: BTreeMap<SharedStr, u64>,
     /// Whether this member may vote and acknowledge.
     pub(super) is_confirmed: bool,
     /// Peers that know of no older data directory of this member.
-    confirmed_by: BTreeSet<Text>,
+    confirmed_by: BTreeSet<SharedStr>,
     introduce_at_ns: u64,
 }
 
-impl Acquaintance {
-    pub(super) fn new(config: &RaftConfig) -> Acquaintance {
+impl IdentityState {
+    pub(super) fn new(config: &RaftConfig) -> IdentityState {
         let membership = if config.join {
-            Membership::default()
+            RaftMembership::default()
         } else {
-            Membership::of_voters(config.voters.clone())
+            RaftMembership::from_voters(config.voters.clone())
         };
-        Acquaintance {
-            identity: Identity { member: config.member.clone(), birth: config.birth, membership },
+        IdentityState {
+            identity: MemberIdentity {
+                member: config.member.clone(),
+                birth: config.birth,
+                membership,
+            },
             is_loaded: false,
             births: BTreeMap::new(),
             is_confirmed: false,
@@ -59,50 +63,51 @@ impl Acquaintance {
 }
 
 impl RaftCore {
-    pub(super) fn load_identity(&mut self, identity: Identity) {
-        self.configs = Configs::new(0, identity.membership.clone());
-        self.acquaintance.identity = identity;
-        self.acquaintance.is_loaded = true;
+    pub(super) fn load_identity(&mut self, identity: MemberIdentity) {
+        self.configs = MembershipHistory::new(0, identity.membership.clone());
+        self.identities.identity = identity;
+        self.identities.is_loaded = true;
     }
 
     /// Adopts the configured identity if the disk held none. Returns true in that case.
-    pub(super) fn settle_identity(&mut self) -> bool {
-        let is_new = !self.acquaintance.is_loaded;
+    pub(super) fn init_identity_if_new(&mut self) -> bool {
+        let is_new = !self.identities.is_loaded;
         if is_new {
-            self.load_identity(self.acquaintance.identity.clone());
+            self.load_identity(self.identities.identity.clone());
         }
         is_new
     }
 
     /// Persists this member's identity before any peer learns of it.
-    pub(super) fn record_identity(&mut self, step: &mut Step<'_>) {
-        self.record(step, &Record::Identity(self.acquaintance.identity.clone()));
-        self.confirm_if_known(step);
+    pub(super) fn record_identity(&mut self, step: &mut RaftStepContext<'_>) {
+        self.append_record(step, &RaftRecord::Identity(self.identities.identity.clone()));
+        self.try_confirm_identity(step);
     }
 
     /// Returns the number of peers that must confirm: with this member, a majority of the initial
     /// voters.
-    fn answers_needed(&self) -> usize {
+    fn confirmations_needed(&self) -> usize {
         let is_alone = !self.config.join && self.config.voters.len() == 1;
         if is_alone { 0 } else { (self.config.voters.len() / 2).max(1) }
     }
 
-    fn confirm_if_known(&mut self, step: &mut Step<'_>) {
-        if !self.acquaintance.is_confirmed
-            && self.acquaintance.confirmed_by.len() >= self.answers_needed()
+    fn try_confirm_identity(&mut self, step: &mut RaftStepContext<'_>) {
+        if !self.identities.is_confirmed
+            && self.identities.confirmed_by.len() >= self.confirmations_needed()
         {
-            self.acquaintance.is_confirmed = true;
-            self.record(step, &Record::Confirmed {});
+            self.identities.is_confirmed = true;
+            self.append_record(step, &RaftRecord::Confirmed {});
         }
     }
 
     /// Resends `Introduce` to all peers, once per election timeout, until the identity is
     /// confirmed.
-    pub(super) fn introduce_again(&mut self, step: &mut Step<'_>) {
-        if self.acquaintance.is_confirmed || step.now.mono_ns < self.acquaintance.introduce_at_ns {
+    pub(super) fn resend_introductions(&mut self, step: &mut RaftStepContext<'_>) {
+        if self.identities.is_confirmed || step.now.mono_ns < self.identities.introduce_at_ns {
             return;
         }
-        self.acquaintance.introduce_at_ns = step.now.mono_ns.saturating_add(self.election_ns());
+        self.identities.introduce_at_ns =
+            step.now.mono_ns.saturating_add(self.election_timeout_ns());
         for peer in self.config.nodes.indices() {
             self.introduce_to(step, peer);
         }
@@ -110,53 +115,60 @@ impl RaftCore {
 
     /// Sends `Introduce` to a node, whatever its member ID, unless the identity is already
     /// confirmed.
-    pub(super) fn introduce_to(&mut self, step: &mut Step<'_>, peer: NodeIndex) {
-        if !self.acquaintance.is_confirmed && peer != self.config.me {
+    pub(super) fn introduce_to(&mut self, step: &mut RaftStepContext<'_>, peer: NodeIndex) {
+        if !self.identities.is_confirmed && peer != self.config.me {
             let to = self.config.nodes.name(peer).clone();
-            self.send_after_all(step, &to, RaftBody::Introduce {});
+            self.send_when_durable(step, &to, RaftMessageBody::Introduce {});
         }
     }
 
     /// Checks the sender's birth ID and handles identity messages. Returns true if the message
     /// needs no further handling.
-    pub(super) fn is_about_identity(
+    pub(super) fn handle_identity(
         &mut self,
-        step: &mut Step<'_>,
-        from: &Text,
+        step: &mut RaftStepContext<'_>,
+        from: &SharedStr,
         birth: u64,
-        body: &RaftBody,
+        body: &RaftMessageBody,
     ) -> bool {
-        if let RaftBody::Stranger { birth } = body {
-            if *birth == self.acquaintance.identity.birth {
-                self.stop_as_stranger(step, from);
+        if let RaftMessageBody::Stranger { birth } = body {
+            if *birth == self.identities.identity.birth {
+                self.stop_on_identity_mismatch(step, from);
             }
             return true;
         }
-        if !self.is_known_as(step, from, birth) {
-            self.send(step, from, RaftBody::Stranger { birth });
+        if !self.check_or_record_birth_id(step, from, birth) {
+            self.send(step, from, RaftMessageBody::Stranger { birth });
             return true;
         }
         match body {
-            RaftBody::Introduce {} => self.send_after_all(step, from, RaftBody::Known {}),
-            RaftBody::Known {} => {
-                self.acquaintance.confirmed_by.insert(from.clone());
-                self.confirm_if_known(step);
+            RaftMessageBody::Introduce {} => {
+                self.send_when_durable(step, from, RaftMessageBody::Known {})
             }
-            _ => return !self.acquaintance.is_confirmed,
+            RaftMessageBody::Known {} => {
+                self.identities.confirmed_by.insert(from.clone());
+                self.try_confirm_identity(step);
+            }
+            _ => return !self.identities.is_confirmed,
         }
         true
     }
 
     /// Returns whether `birth` matches the member's known birth ID. Records it on first contact.
-    fn is_known_as(&mut self, step: &mut Step<'_>, member: &Text, birth: u64) -> bool {
+    fn check_or_record_birth_id(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        member: &SharedStr,
+        birth: u64,
+    ) -> bool {
         if member == self.member() {
-            return birth == self.acquaintance.identity.birth;
+            return birth == self.identities.identity.birth;
         }
-        match self.acquaintance.births.get(member) {
+        match self.identities.births.get(member) {
             Some(known) => *known == birth,
             None => {
-                self.acquaintance.births.insert(member.clone(), birth);
-                self.record(step, &Record::Met { member: member.clone(), birth });
+                self.identities.births.insert(member.clone(), birth);
+                self.append_record(step, &RaftRecord::Met { member: member.clone(), birth });
                 true
             }
         }
@@ -164,22 +176,26 @@ impl RaftCore {
 
     /// Returns the birth IDs of all known members, including this one, for the leader's no-op
     /// entry.
-    pub(super) fn births_known(&self) -> BTreeMap<Text, u64> {
-        let mut births = self.acquaintance.births.clone();
-        births.insert(self.member().clone(), self.acquaintance.identity.birth);
+    pub(super) fn known_birth_ids(&self) -> BTreeMap<SharedStr, u64> {
+        let mut births = self.identities.births.clone();
+        births.insert(self.member().clone(), self.identities.identity.birth);
         births
     }
 
     /// Records the birth IDs from a leader's no-op entry.
-    pub(super) fn learn_births(&mut self, step: &mut Step<'_>, births: &BTreeMap<Text, u64>) {
+    pub(super) fn record_birth_ids(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        births: &BTreeMap<SharedStr, u64>,
+    ) {
         for (member, birth) in births {
             if member != self.member() {
-                self.is_known_as(step, member, *birth);
+                self.check_or_record_birth_id(step, member, *birth);
             }
         }
     }
 
-    fn stop_as_stranger(&mut self, step: &mut Step<'_>, from: &Text) {
+    fn stop_on_identity_mismatch(&mut self, step: &mut RaftStepContext<'_>, from: &SharedStr) {
         let member = self.member();
         let node = self.config.nodes.name(self.config.me);
         let reason = format!(
@@ -190,6 +206,6 @@ impl RaftCore {
              cluster"
         );
         self.is_stopped = true;
-        step.effects.push(Effect::Stop { reason });
+        step.effects.push(CoreEffect::Stop { reason });
     }
 }

@@ -2,25 +2,25 @@
 
 use std::collections::VecDeque;
 
-use super::entry::Entry;
-use crate::trace::Place;
+use super::entry::RaftEntry;
+use crate::trace::LogPosition;
 
 /// Entries `base + 1 ..= last`, without gaps.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RaftLog {
-    base: Place,
-    entries: VecDeque<Entry>,
+    base: LogPosition,
+    entries: VecDeque<RaftEntry>,
 }
 
 impl RaftLog {
     /// Returns the index and term of the last compacted entry, or (0, 0) if there is none.
-    pub(super) fn base(&self) -> Place {
+    pub(super) fn base(&self) -> LogPosition {
         self.base
     }
 
     /// Returns the index and term of the last entry, or the base if the log is empty.
-    pub(super) fn last(&self) -> Place {
-        self.entries.back().map_or(self.base, Entry::place)
+    pub(super) fn last(&self) -> LogPosition {
+        self.entries.back().map_or(self.base, RaftEntry::position)
     }
 
     pub(super) fn last_index(&self) -> u64 {
@@ -31,7 +31,7 @@ impl RaftLog {
         usize::try_from(index.checked_sub(self.base.0 + 1)?).ok()
     }
 
-    pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
+    pub(super) fn entry(&self, index: u64) -> Option<&RaftEntry> {
         self.entries.get(self.offset(index)?)
     }
 
@@ -40,17 +40,17 @@ impl RaftLog {
         if index == self.base.0 {
             return Some(self.base.1);
         }
-        self.entry(index).map(Entry::term)
+        self.entry(index).map(RaftEntry::term)
     }
 
     /// Returns whether the log has an entry with this index and term.
-    pub(super) fn holds(&self, (index, term): Place) -> bool {
+    pub(super) fn contains(&self, (index, term): LogPosition) -> bool {
         self.term_at(index) == Some(term)
     }
 
     /// Returns entries starting at `from`, up to `bytes_max` in total. The first may exceed the
     /// limit.
-    pub(super) fn batch(&self, from: u64, bytes_max: usize) -> Vec<Entry> {
+    pub(super) fn batch(&self, from: u64, bytes_max: usize) -> Vec<RaftEntry> {
         let mut bytes = 0;
         let start = self.offset(from).unwrap_or(self.entries.len()).min(self.entries.len());
         self.entries
@@ -64,11 +64,11 @@ impl RaftLog {
             .collect()
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &RaftEntry> {
         self.entries.iter()
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, entry: RaftEntry) {
         self.entries.push_back(entry);
     }
 
@@ -88,13 +88,13 @@ impl RaftLog {
     }
 
     /// Removes all entries, so that the log continues after `base`.
-    pub(super) fn reset(&mut self, base: Place) {
+    pub(super) fn reset(&mut self, base: LogPosition) {
         self.entries.clear();
         self.base = base;
     }
 
     /// Returns the first uncompacted index that has the same term as the entry at `index`.
-    pub(super) fn first_of_term_at(&self, index: u64) -> u64 {
+    pub(super) fn term_start_index(&self, index: u64) -> u64 {
         let term = self.term_at(index);
         let mut first = index;
         while first > self.base.0 + 1 && self.term_at(first - 1) == term {
@@ -104,10 +104,10 @@ impl RaftLog {
     }
 
     /// Returns the last index of `term`, if any. Relies on terms never decreasing along the log.
-    pub(super) fn last_of_term(&self, term: u64) -> Option<u64> {
+    pub(super) fn last_index_of_term(&self, term: u64) -> Option<u64> {
         let count = self.entries.partition_point(|entry| entry.term() <= term);
-        let place = if count == 0 { self.base } else { self.entries[count - 1].place() };
-        (place.1 == term && place.0 > 0).then_some(place.0)
+        let last = if count == 0 { self.base } else { self.entries[count - 1].position() };
+        (last.1 == term && last.0 > 0).then_some(last.0)
     }
 }
 
@@ -116,32 +116,32 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::raft::entry::Command;
+    use crate::raft::entry::RaftCommand;
 
-    fn log(base: Place, terms: &[u64]) -> RaftLog {
+    fn log_with_terms(base: LogPosition, terms: &[u64]) -> RaftLog {
         let mut log = RaftLog::default();
         log.reset(base);
         for term in terms {
             let index = log.last_index() + 1;
-            log.push(Entry::new(index, *term, Command::Noop { births: BTreeMap::new() }));
+            log.push(RaftEntry::new(index, *term, RaftCommand::Noop { births: BTreeMap::new() }));
         }
         log
     }
 
     #[test]
-    fn knows_its_places() {
-        let log = log((4, 2), &[2, 3, 3]);
+    fn reports_base_last_entry_and_terms() {
+        let log = log_with_terms((4, 2), &[2, 3, 3]);
         assert_eq!((log.base(), log.last()), ((4, 2), (7, 3)));
         assert_eq!(
             [3, 4, 5, 7, 8].map(|index| log.term_at(index)),
             [None, Some(2), Some(2), Some(3), None]
         );
-        assert!(log.holds((6, 3)) && !log.holds((6, 2)) && !log.holds((9, 3)));
+        assert!(log.contains((6, 3)) && !log.contains((6, 2)) && !log.contains((9, 3)));
     }
 
     #[test]
-    fn cuts_both_ends() {
-        let mut log = log((0, 0), &[1, 1, 2, 3]);
+    fn compacts_the_front_and_truncates_the_back() {
+        let mut log = log_with_terms((0, 0), &[1, 1, 2, 3]);
         log.compact(2);
         assert_eq!((log.base(), log.last()), ((2, 1), (4, 3)));
         log.compact(1);
@@ -155,19 +155,19 @@ mod tests {
 
     #[test]
     fn finds_the_ends_of_terms() {
-        let log = log((2, 1), &[1, 2, 2, 5, 5]);
-        assert_eq!([3, 4, 5, 7].map(|index| log.first_of_term_at(index)), [3, 4, 4, 6]);
+        let log = log_with_terms((2, 1), &[1, 2, 2, 5, 5]);
+        assert_eq!([3, 4, 5, 7].map(|index| log.term_start_index(index)), [3, 4, 4, 6]);
         assert_eq!(
-            [1, 2, 3, 5, 6].map(|term| log.last_of_term(term)),
+            [1, 2, 3, 5, 6].map(|term| log.last_index_of_term(term)),
             [Some(3), Some(5), None, Some(7), None]
         );
         let empty = RaftLog::default();
-        assert_eq!(empty.last_of_term(0), None);
+        assert_eq!(empty.last_index_of_term(0), None);
     }
 
     #[test]
     fn a_batch_has_at_least_one_entry_and_stops_at_the_bound() {
-        let log = log((0, 0), &[1; 10]);
+        let log = log_with_terms((0, 0), &[1; 10]);
         let one = log.entry(1).unwrap().byte_count();
         assert_eq!(log.batch(3, 0).len(), 1);
         assert_eq!(log.batch(3, 3 * one).len(), 3);

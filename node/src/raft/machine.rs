@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::entry::{Command, Entry, Operation};
-use super::hash::{extend, fnv1a, spread};
-use super::session::{Seen, Sessions};
-use crate::members::Text;
-use crate::message::{FORMAT_VERSION, Outcome, is_readable};
-use crate::trace::{Hash64, Place};
-use crate::version::Version;
+use super::entry::{RaftCommand, RaftEntry, WriteOperation};
+use super::hash::{fnv1a, fnv1a_extend, mix64};
+use super::session::{SessionLookup, SessionTable};
+use crate::members::SharedStr;
+use crate::message::{FORMAT_VERSION, ReplyBody, is_readable};
+use crate::trace::{Hash64, LogPosition};
+use crate::version::ValueVersion;
 
 /// Size limit for the result of an append and for the total that a transaction reads. The reply
 /// fits in a frame even if every byte must be escaped.
@@ -20,39 +20,39 @@ pub(super) const APPENDED_BYTES_MAX: usize = 128 << 10;
 
 /// A key's value and the log entry that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct StoredValue {
     /// The key's current value.
-    pub value: Text,
+    pub value: SharedStr,
     /// Index and term of the entry that wrote the value.
-    pub at: Place,
+    pub at: LogPosition,
 }
 
 /// The result of a command. It is part of the replicated state, because a retry must get it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Answer {
+pub enum CommandResult {
     /// The put, append or delete took effect.
     Stored {
         /// The log entry that made the change.
-        at: Place,
+        at: LogPosition,
     },
     /// The result of a compare-and-set.
     Cas {
         /// Whether the comparison succeeded and the value was replaced.
         swapped: bool,
         /// The key's value before the command.
-        seen: Option<Text>,
+        seen: Option<SharedStr>,
         /// The log entry that wrote the key's current value.
-        at: Option<Place>,
+        at: Option<LogPosition>,
     },
     /// The result of a transaction.
     Transaction {
         /// Whether the transaction took effect.
         committed: bool,
         /// The value that each step read; `None` for a write or a missing key.
-        seen: Vec<Option<Text>>,
+        seen: Vec<Option<SharedStr>>,
         /// The log position at which the transaction ran.
-        at: Place,
+        at: LogPosition,
     },
     /// A session was opened.
     Opened {
@@ -68,33 +68,35 @@ pub enum Answer {
     Nothing {},
 }
 
-impl Answer {
+impl CommandResult {
     /// Converts this result to the outcome that is sent to the client.
-    pub fn outcome(&self) -> Outcome {
+    pub fn outcome(&self) -> ReplyBody {
         match self {
-            Answer::Stored { at } => Outcome::Stored { version: version(*at) },
-            Answer::Cas { swapped, seen, at } => {
-                Outcome::Cas { swapped: *swapped, seen: seen.clone(), version: at.map(version) }
-            }
-            Answer::Transaction { committed, seen, at } => Outcome::Transaction {
+            CommandResult::Stored { at } => ReplyBody::Stored { version: client_version(*at) },
+            CommandResult::Cas { swapped, seen, at } => ReplyBody::Cas {
+                swapped: *swapped,
+                seen: seen.clone(),
+                version: at.map(client_version),
+            },
+            CommandResult::Transaction { committed, seen, at } => ReplyBody::Transaction {
                 committed: *committed,
                 seen: seen.clone(),
-                version: version(*at),
+                version: client_version(*at),
             },
-            Answer::Opened { id } => Outcome::Session { id: *id },
-            Answer::TooLarge {} => Outcome::failed(
+            CommandResult::Opened { id } => ReplyBody::Session { id: *id },
+            CommandResult::TooLarge {} => ReplyBody::failed(
                 "too-large",
                 format!(
                     "the operation would store a value larger than {APPENDED_BYTES_MAX} bytes, or \
                      read more than that in total"
                 ),
             ),
-            Answer::Expired {} => Outcome::unknown(
+            CommandResult::Expired {} => ReplyBody::unknown(
                 "session-expired",
                 "the session is closed or the sequence number is too old; this attempt was \
                  rejected, but an earlier attempt may have taken effect",
             ),
-            Answer::Nothing {} => Outcome::unknown(
+            CommandResult::Nothing {} => ReplyBody::unknown(
                 "internal",
                 "the log entry does not correspond to a client request",
             ),
@@ -103,42 +105,42 @@ impl Answer {
 }
 
 /// Converts a log position to the version that clients see.
-pub(super) fn version((index, term): Place) -> Version {
-    Version { counter: index, node: "log".into(), incarnation: term, sequence: 0 }
+pub(super) fn client_version((index, term): LogPosition) -> ValueVersion {
+    ValueVersion { counter: index, node: "log".into(), incarnation: term, sequence: 0 }
 }
 
 /// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The result to send to the client.
-    pub answer: Answer,
+    pub answer: CommandResult,
     /// Whether a session command took effect this time; `None` outside sessions.
     pub effect: Option<bool>,
 }
 
 /// The replicated state: the key-value map and the client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Machine {
-    held: BTreeMap<Text, Held>,
-    sessions: Sessions,
+pub struct StateMachine {
+    values: BTreeMap<SharedStr, StoredValue>,
+    sessions: SessionTable,
     /// Wrapping sum of the hashes of all key-value pairs.
     hash: u64,
 }
 
-impl Machine {
+impl StateMachine {
     /// Returns the value of `key`, or `None` if it is absent.
-    pub fn get(&self, key: &str) -> Option<&Held> {
-        self.held.get(key)
+    pub fn get(&self, key: &str) -> Option<&StoredValue> {
+        self.values.get(key)
     }
 
     /// Iterates over all keys and values in ascending key order.
-    pub fn all(&self) -> impl Iterator<Item = (&Text, &Held)> {
-        self.held.iter()
+    pub fn iter(&self) -> impl Iterator<Item = (&SharedStr, &StoredValue)> {
+        self.values.iter()
     }
 
     /// Returns the number of keys that have a value.
     pub fn key_count(&self) -> usize {
-        self.held.len()
+        self.values.len()
     }
 
     /// Returns a hash of the state that does not depend on the order of updates.
@@ -147,30 +149,31 @@ impl Machine {
     }
 
     /// Applies a committed entry. A session command takes effect at most once.
-    pub fn apply(&mut self, entry: &Entry) -> Applied {
+    pub fn apply(&mut self, entry: &RaftEntry) -> ApplyResult {
         match entry.command() {
-            Command::Noop { .. } | Command::Config(_) => {
-                Applied { answer: Answer::Nothing {}, effect: None }
+            RaftCommand::Noop { .. } | RaftCommand::Config(_) => {
+                ApplyResult { answer: CommandResult::Nothing {}, effect: None }
             }
-            Command::Open { sessions_max, .. } => {
+            RaftCommand::Open { sessions_max, .. } => {
                 self.sessions.open(entry.index(), *sessions_max);
-                Applied { answer: Answer::Opened { id: entry.index() }, effect: None }
+                ApplyResult { answer: CommandResult::Opened { id: entry.index() }, effect: None }
             }
-            Command::Write { session: Some(session), sequence, operation, .. } => {
+            RaftCommand::Write { session: Some(session), sequence, operation, .. } => {
                 self.apply_once(entry, *session, sequence.unwrap_or(0), operation)
             }
-            Command::Write { operation, .. } => {
-                Applied { answer: self.execute(entry.place(), operation), effect: None }
+            RaftCommand::Write { operation, .. } => {
+                ApplyResult { answer: self.execute(entry.position(), operation), effect: None }
             }
         }
     }
 
     /// Applies an entry without checking its session for duplicates, so a retry takes effect twice.
-    pub(super) fn apply_again(&mut self, entry: &Entry) -> Applied {
+    pub(super) fn apply_without_deduplication(&mut self, entry: &RaftEntry) -> ApplyResult {
         match entry.command() {
-            Command::Write { session: Some(_), operation, .. } => {
-                Applied { answer: self.execute(entry.place(), operation), effect: Some(true) }
-            }
+            RaftCommand::Write { session: Some(_), operation, .. } => ApplyResult {
+                answer: self.execute(entry.position(), operation),
+                effect: Some(true),
+            },
             _ => self.apply(entry),
         }
     }
@@ -178,68 +181,78 @@ impl Machine {
     /// Applies a session command at most once. A retry gets the cached result.
     fn apply_once(
         &mut self,
-        entry: &Entry,
+        entry: &RaftEntry,
         session: u64,
         sequence: u64,
-        operation: &Operation,
-    ) -> Applied {
-        match self.sessions.look_up(entry.index(), session, sequence) {
-            Seen::New => {
-                let answer = self.execute(entry.place(), operation);
-                self.sessions.keep(session, sequence, answer.clone());
-                Applied { answer, effect: Some(true) }
+        operation: &WriteOperation,
+    ) -> ApplyResult {
+        match self.sessions.check_duplicate(entry.index(), session, sequence) {
+            SessionLookup::New => {
+                let answer = self.execute(entry.position(), operation);
+                self.sessions.cache_result(session, sequence, answer.clone());
+                ApplyResult { answer, effect: Some(true) }
             }
-            Seen::Before(answer) => Applied { answer, effect: Some(false) },
-            Seen::Forgotten => Applied { answer: Answer::Expired {}, effect: Some(false) },
+            SessionLookup::Duplicate(answer) => ApplyResult { answer, effect: Some(false) },
+            SessionLookup::Expired => {
+                ApplyResult { answer: CommandResult::Expired {}, effect: Some(false) }
+            }
         }
     }
 
-    fn execute(&mut self, at: Place, operation: &Operation) -> Answer {
+    fn execute(&mut self, at: LogPosition, operation: &WriteOperation) -> CommandResult {
         match operation {
-            Operation::Put { key, value } => self.write(key, Some(value.clone()), at),
-            Operation::Delete { key } => self.write(key, None, at),
-            Operation::Append { key, value } => {
-                let before = self.held.get(key).map_or("", |held| held.value.as_ref());
+            WriteOperation::Put { key, value } => self.write(key, Some(value.clone()), at),
+            WriteOperation::Delete { key } => self.write(key, None, at),
+            WriteOperation::Append { key, value } => {
+                let before = self.values.get(key).map_or("", |stored| stored.value.as_ref());
                 if before.len() + value.len() > APPENDED_BYTES_MAX {
-                    return Answer::TooLarge {};
+                    return CommandResult::TooLarge {};
                 }
-                let value = Text::from([before, value.as_ref()].concat());
+                let value = SharedStr::from([before, value.as_ref()].concat());
                 self.write(key, Some(value), at)
             }
-            Operation::Transaction { parts } => self.transact(at, parts),
-            Operation::Cas { key, expect, value } => {
-                let held = self.held.get(key).cloned();
-                let seen = held.as_ref().map(|held| held.value.clone());
+            WriteOperation::Transaction { parts } => self.execute_transaction(at, parts),
+            WriteOperation::Cas { key, expect, value } => {
+                let stored = self.values.get(key).cloned();
+                let seen = stored.as_ref().map(|stored| stored.value.clone());
                 let swapped = seen == *expect;
                 if swapped {
                     self.write(key, Some(value.clone()), at);
                 }
-                Answer::Cas {
+                CommandResult::Cas {
                     swapped,
                     seen,
-                    at: if swapped { Some(at) } else { held.map(|held| held.at) },
+                    at: if swapped { Some(at) } else { stored.map(|stored| stored.at) },
                 }
             }
         }
     }
 
-    pub(super) fn write(&mut self, key: &Text, value: Option<Text>, at: Place) -> Answer {
-        if let Some(before) = self.held.remove(key) {
-            self.hash = self.hash.wrapping_sub(hash_of(key, &before.value));
+    pub(super) fn write(
+        &mut self,
+        key: &SharedStr,
+        value: Option<SharedStr>,
+        at: LogPosition,
+    ) -> CommandResult {
+        if let Some(before) = self.values.remove(key) {
+            self.hash = self.hash.wrapping_sub(hash_key_value(key, &before.value));
         }
         if let Some(value) = value {
-            self.hash = self.hash.wrapping_add(hash_of(key, &value));
-            self.held.insert(key.clone(), Held { value, at });
+            self.hash = self.hash.wrapping_add(hash_key_value(key, &value));
+            self.values.insert(key.clone(), StoredValue { value, at });
         }
-        Answer::Stored { at }
+        CommandResult::Stored { at }
     }
 
     /// Serialises the whole state as JSON, for a snapshot.
     pub fn encode(&self) -> String {
-        let values =
-            self.held.iter().map(|(key, Held { value, at })| (key, value, at.0, at.1)).collect();
+        let values = self
+            .values
+            .iter()
+            .map(|(key, StoredValue { value, at })| (key, value, at.0, at.1))
+            .collect();
         let sessions = to_raw_value(&self.sessions.encode()).expect("sessions are plain data");
-        serde_json::to_string(&Encoded { v: FORMAT_VERSION, values, sessions })
+        serde_json::to_string(&EncodedStateMachine { v: FORMAT_VERSION, values, sessions })
             .expect("a state is plain data")
     }
 
@@ -247,18 +260,19 @@ impl Machine {
     ///
     /// # Errors
     /// Returns a message if the text is malformed or has an unsupported format version.
-    pub fn decode(text: &str) -> Result<Machine, String> {
+    pub fn decode(text: &str) -> Result<StateMachine, String> {
         let unreadable = |error| format!("cannot decode a snapshot: {error}");
-        let decoded: Encoded<Text> = serde_json::from_str(text).map_err(unreadable)?;
+        let decoded: EncodedStateMachine<SharedStr> =
+            serde_json::from_str(text).map_err(unreadable)?;
         if !is_readable(decoded.v) {
             return Err(format!(
                 "a snapshot has format version {}, which this build does not support",
                 decoded.v
             ));
         }
-        let mut machine = Machine {
-            sessions: Sessions::decode(decoded.sessions.get()).map_err(unreadable)?,
-            ..Machine::default()
+        let mut machine = StateMachine {
+            sessions: SessionTable::decode(decoded.sessions.get()).map_err(unreadable)?,
+            ..StateMachine::default()
         };
         for (key, value, index, term) in decoded.values {
             machine.write(&key, Some(value), (index, term));
@@ -268,16 +282,16 @@ impl Machine {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Encoded<T> {
+struct EncodedStateMachine<T> {
     v: u32,
     values: Vec<(T, T, u64, u64)>,
     sessions: Box<RawValue>,
 }
 
 /// Returns the contribution of one key-value pair to the state hash.
-fn hash_of(key: &str, value: &str) -> u64 {
+fn hash_key_value(key: &str, value: &str) -> u64 {
     // 0xff never occurs in UTF-8, so ("ab", "c") and ("a", "bc") hash differently.
-    spread(extend(extend(fnv1a(key.as_bytes()), &[0xff]), value.as_bytes()))
+    mix64(fnv1a_extend(fnv1a_extend(fnv1a(key.as_bytes()), &[0xff]), value.as_bytes()))
 }
 
 #[cfg(test)]
@@ -285,37 +299,41 @@ mod tests {
     use super::*;
 
     /// Applies operations as entries 1, 2, … outside of any session.
-    fn applied(operations: &[Operation]) -> (Machine, Vec<Answer>) {
-        let mut machine = Machine::default();
+    fn apply_all(operations: &[WriteOperation]) -> (StateMachine, Vec<CommandResult>) {
+        let mut machine = StateMachine::default();
         let answers = operations.iter().zip(1..).map(|(operation, index)| {
-            let command = Command::Write {
+            let command = RaftCommand::Write {
                 client: None,
                 sequence: None,
                 session: None,
                 operation: operation.clone(),
             };
-            machine.apply(&Entry::new(index, 1, command)).answer
+            machine.apply(&RaftEntry::new(index, 1, command)).answer
         });
         let answers = answers.collect();
         (machine, answers)
     }
 
-    fn put(key: &str, value: &str) -> Operation {
-        Operation::Put { key: key.into(), value: value.into() }
+    fn put(key: &str, value: &str) -> WriteOperation {
+        WriteOperation::Put { key: key.into(), value: value.into() }
     }
 
-    fn cas(expect: Option<&str>, value: &str) -> Operation {
-        Operation::Cas { key: "k".into(), expect: expect.map(Text::from), value: value.into() }
+    fn cas(expect: Option<&str>, value: &str) -> WriteOperation {
+        WriteOperation::Cas {
+            key: "k".into(),
+            expect: expect.map(SharedStr::from),
+            value: value.into(),
+        }
     }
 
-    fn append(value: &str) -> Operation {
-        Operation::Append { key: "k".into(), value: value.into() }
+    fn append(value: &str) -> WriteOperation {
+        WriteOperation::Append { key: "k".into(), value: value.into() }
     }
 
     #[test]
-    fn commands_do_what_they_say() {
-        let delete = Operation::Delete { key: "k".into() };
-        let (machine, answers) = applied(&[
+    fn cas_append_and_delete_update_the_value() {
+        let delete = WriteOperation::Delete { key: "k".into() };
+        let (machine, answers) = apply_all(&[
             cas(None, "1"),
             cas(Some("2"), "3"),
             append("x"),
@@ -323,90 +341,95 @@ mod tests {
             delete,
             append("y"),
         ]);
-        let decided = |swapped, seen: Option<&str>, index| Answer::Cas {
+        let cas_result = |swapped, seen: Option<&str>, index| CommandResult::Cas {
             swapped,
-            seen: seen.map(Text::from),
+            seen: seen.map(SharedStr::from),
             at: Some((index, 1)),
         };
-        assert_eq!(answers[0], decided_without(1));
-        assert_eq!(answers[1], decided(false, Some("1"), 1));
-        assert_eq!(answers[3], decided(true, Some("1x"), 4));
-        assert_eq!(machine.get("k").map(|held| held.value.as_ref()), Some("y"));
+        assert_eq!(answers[0], swapped_from_empty(1));
+        assert_eq!(answers[1], cas_result(false, Some("1"), 1));
+        assert_eq!(answers[3], cas_result(true, Some("1x"), 4));
+        assert_eq!(machine.get("k").map(|stored| stored.value.as_ref()), Some("y"));
     }
 
-    fn decided_without(index: u64) -> Answer {
-        Answer::Cas { swapped: true, seen: None, at: Some((index, 1)) }
+    fn swapped_from_empty(index: u64) -> CommandResult {
+        CommandResult::Cas { swapped: true, seen: None, at: Some((index, 1)) }
     }
 
     #[test]
     fn an_append_past_the_bound_changes_nothing() {
-        let (machine, answers) = applied(&[put("k", "a"), append(&"x".repeat(APPENDED_BYTES_MAX))]);
-        assert_eq!(answers[1], Answer::TooLarge {});
+        let (machine, answers) =
+            apply_all(&[put("k", "a"), append(&"x".repeat(APPENDED_BYTES_MAX))]);
+        assert_eq!(answers[1], CommandResult::TooLarge {});
         assert_eq!(machine.get("k").unwrap().value.as_ref(), "a");
     }
 
     #[test]
     fn equal_states_have_equal_hashes_whatever_led_there() {
-        let hash = |operations: &[Operation]| applied(operations).0.hash();
+        let hash = |operations: &[WriteOperation]| apply_all(operations).0.hash();
         assert_eq!(
             hash(&[put("a", "1"), put("b", "2")]),
             hash(&[put("b", "0"), put("b", "2"), put("a", "1")])
         );
         assert_ne!(hash(&[put("a", "1")]), hash(&[put("a", "2")]));
         assert_ne!(hash(&[put("a", "bc")]), hash(&[put("ab", "c")]));
-        assert_eq!(hash(&[put("a", "1"), Operation::Delete { key: "a".into() }]), Hash64(0));
+        assert_eq!(hash(&[put("a", "1"), WriteOperation::Delete { key: "a".into() }]), Hash64(0));
     }
 
     #[test]
-    fn a_retried_command_of_a_session_takes_effect_once_also_behind_a_snapshot() {
-        let mut machine = Machine::default();
-        let open = Command::Open { client: None, sequence: None, sessions_max: 4 };
-        machine.apply(&Entry::new(1, 1, open));
-        let command = || Command::Write {
+    fn a_retried_session_command_takes_effect_once_across_a_snapshot() {
+        let mut machine = StateMachine::default();
+        let open = RaftCommand::Open { client: None, sequence: None, sessions_max: 4 };
+        machine.apply(&RaftEntry::new(1, 1, open));
+        let command = || RaftCommand::Write {
             client: Some("c1".into()),
             sequence: Some(1),
             session: Some(1),
             operation: append("x"),
         };
-        let first = machine.apply(&Entry::new(2, 1, command()));
+        let first = machine.apply(&RaftEntry::new(2, 1, command()));
         assert_eq!(first.effect, Some(true));
-        let mut machine = Machine::decode(&machine.encode()).unwrap();
-        let again = machine.apply(&Entry::new(3, 2, command()));
+        let mut machine = StateMachine::decode(&machine.encode()).unwrap();
+        let again = machine.apply(&RaftEntry::new(3, 2, command()));
         assert_eq!((again.answer, again.effect), (first.answer, Some(false)));
         assert_eq!(machine.get("k").unwrap().value.as_ref(), "x");
     }
 
     /// An older node must be able to read the snapshot of a store that never ran a transaction.
     #[test]
-    fn snapshots_are_fixed_for_ever_and_only_answers_to_transactions_are_new() {
-        let command = |sequence, operation| Command::Write {
+    fn snapshot_format_is_stable_except_for_transaction_results() {
+        let command = |sequence, operation| RaftCommand::Write {
             client: None,
             sequence: Some(sequence),
             session: Some(1),
             operation,
         };
-        let mut machine = Machine::default();
-        let open = Command::Open { client: None, sequence: None, sessions_max: 4 };
-        machine.apply(&Entry::new(1, 1, open));
-        machine.apply(&Entry::new(2, 1, command(1, put("k", "1"))));
+        let mut machine = StateMachine::default();
+        let open = RaftCommand::Open { client: None, sequence: None, sessions_max: 4 };
+        machine.apply(&RaftEntry::new(1, 1, open));
+        machine.apply(&RaftEntry::new(2, 1, command(1, put("k", "1"))));
         let before = r#"{"v":1,"values":[["k","1",2,1]],"sessions":{"1":{"used":2,"floor":0,"answers":{"1":{"stored":{"at":[2,1]}}}}}}"#;
         assert_eq!(machine.encode(), before);
-        let get = crate::message::Part::Get { key: "k".into() };
-        machine.apply(&Entry::new(3, 1, command(2, Operation::Transaction { parts: vec![get] })));
+        let get = crate::message::TransactionPart::Get { key: "k".into() };
+        machine.apply(&RaftEntry::new(
+            3,
+            1,
+            command(2, WriteOperation::Transaction { parts: vec![get] }),
+        ));
         let text = machine.encode();
         let answer = r#""2":{"transaction":{"committed":true,"seen":["1"],"at":[3,1]}}"#;
         assert!(text.contains(answer), "{text}");
-        assert_eq!(Machine::decode(&text).unwrap(), machine);
+        assert_eq!(StateMachine::decode(&text).unwrap(), machine);
     }
 
     #[test]
     fn a_snapshot_is_the_same_state() {
-        let (machine, _) = applied(&[put("k\"1", "schlüssel\u{1}"), put("b", "")]);
-        let decoded = Machine::decode(&machine.encode()).unwrap();
+        let (machine, _) = apply_all(&[put("k\"1", "schlüssel\u{1}"), put("b", "")]);
+        let decoded = StateMachine::decode(&machine.encode()).unwrap();
         assert_eq!((&decoded, decoded.hash()), (&machine, machine.hash()));
-        assert!(Machine::decode("{}").is_err());
+        assert!(StateMachine::decode("{}").is_err());
         assert!(
-            Machine::decode(r#"{"v":3,"values":[],"sessions":{}}"#)
+            StateMachine::decode(r#"{"v":3,"values":[],"sessions":{}}"#)
                 .unwrap_err()
                 .contains("format version 3")
         );

@@ -8,26 +8,26 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::members::Text;
+use crate::members::SharedStr;
 
 /// A cluster configuration: its voters and learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
+pub struct RaftMembership {
     /// The voting members; in a joint configuration, the new ones.
-    pub voters: BTreeSet<Text>,
+    pub voters: BTreeSet<SharedStr>,
     /// The previous voters, whose majority is also required; `None` unless the configuration is
     /// joint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub voters_old: Option<BTreeSet<Text>>,
+    pub voters_old: Option<BTreeSet<SharedStr>>,
     /// Members that receive entries but do not count towards a quorum.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub learners: BTreeSet<Text>,
+    pub learners: BTreeSet<SharedStr>,
 }
 
-impl Membership {
+impl RaftMembership {
     /// Creates a configuration with these voters and no learners.
-    pub fn of_voters(voters: BTreeSet<Text>) -> Membership {
-        Membership { voters, ..Membership::default() }
+    pub fn from_voters(voters: BTreeSet<SharedStr>) -> RaftMembership {
+        RaftMembership { voters, ..RaftMembership::default() }
     }
 
     /// Returns whether this is a joint configuration, with both old and new voters.
@@ -42,48 +42,52 @@ impl Membership {
     }
 
     /// Returns all members that receive entries: old voters, new voters and learners.
-    pub fn everybody(&self) -> BTreeSet<Text> {
+    pub fn all_members(&self) -> BTreeSet<SharedStr> {
         let old = self.voters_old.iter().flatten();
         self.voters.iter().chain(old).chain(&self.learners).cloned().collect()
     }
 
     /// Returns whether a majority of the voters agree. A joint configuration needs both majorities.
-    pub fn is_quorum(&self, agrees: impl Fn(&Text) -> bool) -> bool {
-        self.halves()
+    pub fn is_quorum(&self, agrees: impl Fn(&SharedStr) -> bool) -> bool {
+        self.voter_sets()
             .all(|voters| voters.iter().filter(|voter| agrees(voter)).count() >= majority(voters))
     }
 
     /// Returns whether at least half of the voters, rounded down, agree: one fewer than a quorum.
-    pub fn is_half(&self, agrees: impl Fn(&Text) -> bool) -> bool {
-        self.halves().all(|voters| {
+    pub fn is_half(&self, agrees: impl Fn(&SharedStr) -> bool) -> bool {
+        self.voter_sets().all(|voters| {
             voters.iter().filter(|voter| agrees(voter)).count() >= majority(voters) - 1
         })
     }
 
     /// Returns the highest index that a quorum has reached.
-    pub fn quorum_index(&self, reached: impl Fn(&Text) -> u64) -> u64 {
+    pub fn quorum_index(&self, reached: impl Fn(&SharedStr) -> u64) -> u64 {
         self.index_reached_by(majority, reached)
     }
 
     /// Returns the highest index that `count` voters have reached, in each voter set if joint.
     pub(super) fn index_reached_by(
         &self,
-        count: impl Fn(&BTreeSet<Text>) -> usize,
-        reached: impl Fn(&Text) -> u64,
+        count: impl Fn(&BTreeSet<SharedStr>) -> usize,
+        reached: impl Fn(&SharedStr) -> u64,
     ) -> u64 {
-        let of_half = |voters: &BTreeSet<Text>| {
+        let index_in_set = |voters: &BTreeSet<SharedStr>| {
             let mut indexes: Vec<u64> = voters.iter().map(&reached).collect();
             indexes.sort_unstable_by(|left, right| right.cmp(left));
-            let place = count(voters).checked_sub(1);
-            place.and_then(|place| indexes.get(place)).copied().unwrap_or(0)
+            let rank = count(voters).checked_sub(1);
+            rank.and_then(|rank| indexes.get(rank)).copied().unwrap_or(0)
         };
-        self.halves().map(of_half).min().unwrap_or(0)
+        self.voter_sets().map(index_in_set).min().unwrap_or(0)
     }
 
     /// Returns the joint configuration that adds and removes these voters.
-    pub fn enter(&self, add: &BTreeSet<Text>, remove: &BTreeSet<Text>) -> Membership {
-        let stays = |member: &&Text| !remove.contains(*member);
-        Membership {
+    pub fn enter_joint(
+        &self,
+        add: &BTreeSet<SharedStr>,
+        remove: &BTreeSet<SharedStr>,
+    ) -> RaftMembership {
+        let stays = |member: &&SharedStr| !remove.contains(*member);
+        RaftMembership {
             voters: self.voters.union(add).filter(stays).cloned().collect(),
             voters_old: Some(self.voters.clone()),
             learners: self.learners.difference(add).filter(stays).cloned().collect(),
@@ -91,46 +95,46 @@ impl Membership {
     }
 
     /// Returns the configuration that follows this joint one, without the old voters.
-    pub fn leave(&self) -> Membership {
-        Membership { voters_old: None, ..self.clone() }
+    pub fn leave_joint(&self) -> RaftMembership {
+        RaftMembership { voters_old: None, ..self.clone() }
     }
 
-    fn halves(&self) -> impl Iterator<Item = &BTreeSet<Text>> {
+    fn voter_sets(&self) -> impl Iterator<Item = &BTreeSet<SharedStr>> {
         std::iter::once(&self.voters).chain(&self.voters_old)
     }
 }
 
 /// Returns the size of a majority. It is 1 for no voters, so an unknown configuration has no
 /// quorum.
-pub(super) fn majority(voters: &BTreeSet<Text>) -> usize {
+pub(super) fn majority(voters: &BTreeSet<SharedStr>) -> usize {
     voters.len() / 2 + 1
 }
 
 /// The configurations in the log, preceded by the one in effect at the log's start.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Configs {
+pub(super) struct MembershipHistory {
     /// Pairs of log index and configuration, in ascending order; never empty after `new`.
-    stack: Vec<(u64, Membership)>,
+    stack: Vec<(u64, RaftMembership)>,
 }
 
-impl Configs {
-    pub(super) fn new(index: u64, membership: Membership) -> Configs {
-        Configs { stack: vec![(index, membership)] }
+impl MembershipHistory {
+    pub(super) fn new(index: u64, membership: RaftMembership) -> MembershipHistory {
+        MembershipHistory { stack: vec![(index, membership)] }
     }
 
     /// Returns the configuration in effect and its index: the latest in the log, committed or not.
-    pub(super) fn latest(&self) -> (u64, &Membership) {
+    pub(super) fn latest(&self) -> (u64, &RaftMembership) {
         let (index, membership) = self.stack.last().expect("one is always there");
         (*index, membership)
     }
 
     /// Returns the configuration that was in effect at `index`.
-    pub(super) fn at(&self, index: u64) -> &Membership {
+    pub(super) fn effective_at(&self, index: u64) -> &RaftMembership {
         let found = self.stack.iter().rev().find(|(at, _)| *at <= index);
         &found.unwrap_or(&self.stack[0]).1
     }
 
-    pub(super) fn push(&mut self, index: u64, membership: Membership) {
+    pub(super) fn push(&mut self, index: u64, membership: RaftMembership) {
         self.stack.push((index, membership));
     }
 
@@ -144,7 +148,7 @@ impl Configs {
     }
 
     /// Drops all but the last configuration up to the committed `index`.
-    pub(super) fn forget_before(&mut self, index: u64) {
+    pub(super) fn compact(&mut self, index: u64) {
         let keep_from = self.stack.iter().rposition(|(at, _)| *at <= index).unwrap_or(0);
         self.stack.drain(..keep_from);
     }
@@ -154,22 +158,22 @@ impl Configs {
 mod tests {
     use super::*;
 
-    fn set(names: &[&str]) -> BTreeSet<Text> {
-        names.iter().map(|name| Text::from(*name)).collect()
+    fn member_set(names: &[&str]) -> BTreeSet<SharedStr> {
+        names.iter().map(|name| SharedStr::from(*name)).collect()
     }
 
-    fn agrees<'a>(names: &'a [&'a str]) -> impl Fn(&Text) -> bool + 'a {
+    fn is_one_of<'a>(names: &'a [&'a str]) -> impl Fn(&SharedStr) -> bool + 'a {
         |member| names.contains(&member.as_ref())
     }
 
     #[test]
     fn a_joint_configuration_needs_both_majorities() {
-        let joint = Membership::of_voters(set(&["a", "b", "c"]))
-            .enter(&set(&["d", "e"]), &set(&["a", "b"]));
-        assert_eq!(joint.voters, set(&["c", "d", "e"]));
-        assert!(!joint.is_quorum(agrees(&["a", "b"])), "only the old majority");
-        assert!(!joint.is_quorum(agrees(&["d", "e"])), "only the new majority");
-        assert!(joint.is_quorum(agrees(&["a", "c", "d"])));
+        let joint = RaftMembership::from_voters(member_set(&["a", "b", "c"]))
+            .enter_joint(&member_set(&["d", "e"]), &member_set(&["a", "b"]));
+        assert_eq!(joint.voters, member_set(&["c", "d", "e"]));
+        assert!(!joint.is_quorum(is_one_of(&["a", "b"])), "only the old majority");
+        assert!(!joint.is_quorum(is_one_of(&["d", "e"])), "only the new majority");
+        assert!(joint.is_quorum(is_one_of(&["a", "c", "d"])));
         assert_eq!(
             joint.quorum_index(|member| u64::from(["a", "b", "c", "d"].contains(&member.as_ref()))),
             1
@@ -178,13 +182,13 @@ mod tests {
             joint.quorum_index(|member| u64::from(["a", "b", "c"].contains(&member.as_ref()))),
             0
         );
-        assert_eq!(joint.leave(), Membership::of_voters(set(&["c", "d", "e"])));
+        assert_eq!(joint.leave_joint(), RaftMembership::from_voters(member_set(&["c", "d", "e"])));
     }
 
     #[test]
-    fn nobody_has_no_quorum() {
-        assert!(!Membership::default().is_quorum(|_| true));
-        assert_eq!(Membership::default().quorum_index(|_| 9), 0);
+    fn an_empty_configuration_has_no_quorum() {
+        assert!(!RaftMembership::default().is_quorum(|_| true));
+        assert_eq!(RaftMembership::default().quorum_index(|_| 9), 0);
     }
 
     #[test]
@@ -197,33 +201,36 @@ mod tests {
             (&[9, 1, 4, 2, 8], 4),
         ] {
             let names: Vec<String> = (0..indexes.len()).map(|number| number.to_string()).collect();
-            let members =
-                Membership::of_voters(names.iter().map(|name| Text::from(name.as_str())).collect());
-            let reached = |member: &Text| indexes[member.parse::<usize>().unwrap()];
+            let members = RaftMembership::from_voters(
+                names.iter().map(|name| SharedStr::from(name.as_str())).collect(),
+            );
+            let reached = |member: &SharedStr| indexes[member.parse::<usize>().unwrap()];
             assert_eq!(members.quorum_index(reached), expected, "{indexes:?}");
         }
     }
 
     #[test]
     fn truncation_brings_the_former_configuration_back() {
-        let (first, second) =
-            (Membership::of_voters(set(&["a"])), Membership::of_voters(set(&["b"])));
-        let mut configs = Configs::new(0, first.clone());
+        let (first, second) = (
+            RaftMembership::from_voters(member_set(&["a"])),
+            RaftMembership::from_voters(member_set(&["b"])),
+        );
+        let mut configs = MembershipHistory::new(0, first.clone());
         configs.push(5, second.clone());
         assert!(!configs.truncate(6));
         assert_eq!(configs.latest(), (5, &second));
-        assert_eq!(configs.at(4), &first);
+        assert_eq!(configs.effective_at(4), &first);
         assert!(configs.truncate(5));
         assert_eq!(configs.latest(), (0, &first));
     }
 
     #[test]
     fn compaction_keeps_the_configuration_at_the_base() {
-        let mut configs = Configs::new(0, Membership::default());
-        configs.push(3, Membership::of_voters(set(&["a"])));
-        configs.push(8, Membership::of_voters(set(&["b"])));
-        configs.forget_before(5);
-        assert_eq!(configs.at(5), &Membership::of_voters(set(&["a"])));
+        let mut configs = MembershipHistory::new(0, RaftMembership::default());
+        configs.push(3, RaftMembership::from_voters(member_set(&["a"])));
+        configs.push(8, RaftMembership::from_voters(member_set(&["b"])));
+        configs.compact(5);
+        assert_eq!(configs.effective_at(5), &RaftMembership::from_voters(member_set(&["a"])));
         assert_eq!(configs.latest().0, 8);
     }
 }

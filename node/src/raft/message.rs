@@ -2,34 +2,34 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::entry::Entry;
-use super::membership::Membership;
-use crate::members::Text;
-use crate::trace::Place;
+use super::entry::RaftEntry;
+use super::membership::RaftMembership;
+use crate::members::SharedStr;
+use crate::trace::LogPosition;
 
 /// A message from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMessage {
     /// The sender's member ID.
-    pub from: Text,
+    pub from: SharedStr,
     /// The receiver's member ID. A node that has since changed its ID ignores the message.
-    pub to: Text,
+    pub to: SharedStr,
     /// The ID of the sender's data directory; see [`super::RaftConfig::birth`].
     pub birth: u64,
     /// The sender's term, or the proposed next term in a pre-vote request and in its grant.
     pub term: u64,
     /// The message type and its payload.
-    pub body: RaftBody,
+    pub body: RaftMessageBody,
 }
 
 /// The type and payload of a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RaftBody {
+pub enum RaftMessageBody {
     /// Asks whether the receiver would grant its vote (Ongaro 2014, §9.6).
     PreVote {
         /// Index and term of the sender's last log entry.
-        last: Place,
+        last: LogPosition,
     },
     /// The response to `PreVote`.
     PreVoteReply {
@@ -39,7 +39,7 @@ pub enum RaftBody {
     /// Requests a vote (Raft's RequestVote).
     Vote {
         /// Index and term of the candidate's last log entry.
-        last: Place,
+        last: LogPosition,
         /// True in a leadership transfer: the receiver may vote despite recent contact with a
         /// leader.
         transfer: bool,
@@ -52,16 +52,16 @@ pub enum RaftBody {
     /// Replicates log entries (Raft's AppendEntries).
     Append {
         /// Index and term of the entry that precedes `entries`.
-        prev: Place,
+        prev: LogPosition,
         /// Consecutive log entries.
-        entries: Vec<Entry>,
+        entries: Vec<RaftEntry>,
         /// The leader's commit index.
         commit: u64,
     },
     /// Acknowledges that the follower's log durably matches the leader's up to `last`.
     Appended {
         /// The last entry known to match the leader's log.
-        last: Place,
+        last: LogPosition,
     },
     /// Rejects an `Append` whose `prev` entry is not in the follower's log.
     Rejected {
@@ -86,7 +86,7 @@ pub enum RaftBody {
         round: u64,
     },
     /// A chunk of a snapshot (Raft's InstallSnapshot).
-    Snapshot(SnapshotPart),
+    Snapshot(SnapshotChunk),
     /// Reports how much of a snapshot has arrived.
     SnapshotReply {
         /// Index of the last entry that the snapshot covers.
@@ -123,39 +123,39 @@ pub enum RaftBody {
 
 /// A chunk of a snapshot in transit to a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SnapshotPart {
+pub struct SnapshotChunk {
     /// Index and term of the last entry that the snapshot covers.
-    pub last: Place,
+    pub last: LogPosition,
     /// The configuration as of `last`.
-    pub membership: Membership,
+    pub membership: RaftMembership,
     /// Byte offset of this chunk in the snapshot.
     pub offset: u64,
     /// Length of the whole snapshot, in bytes.
     pub length: u64,
     /// The chunk's content.
-    pub data: Text,
+    pub data: SharedStr,
 }
 
-impl RaftBody {
+impl RaftMessageBody {
     /// Returns the name of the message type, as written in the trace.
     pub fn kind(&self) -> &'static str {
         match self {
-            RaftBody::PreVote { .. } => "pre_vote",
-            RaftBody::PreVoteReply { .. } => "pre_vote_reply",
-            RaftBody::Vote { .. } => "vote",
-            RaftBody::VoteReply { .. } => "vote_reply",
-            RaftBody::Append { .. } => "append",
-            RaftBody::Appended { .. } | RaftBody::Rejected { .. } => "append_reply",
-            RaftBody::Heartbeat { .. } => "heartbeat",
-            RaftBody::HeartbeatReply { .. } => "heartbeat_reply",
-            RaftBody::Snapshot(_) => "snapshot",
-            RaftBody::SnapshotReply { .. } => "snapshot_reply",
-            RaftBody::AskIndex { .. } => "ask_index",
-            RaftBody::Index { .. } => "index",
-            RaftBody::TimeoutNow {} => "timeout_now",
-            RaftBody::Introduce {} => "introduce",
-            RaftBody::Known {} => "known",
-            RaftBody::Stranger { .. } => "stranger",
+            RaftMessageBody::PreVote { .. } => "pre_vote",
+            RaftMessageBody::PreVoteReply { .. } => "pre_vote_reply",
+            RaftMessageBody::Vote { .. } => "vote",
+            RaftMessageBody::VoteReply { .. } => "vote_reply",
+            RaftMessageBody::Append { .. } => "append",
+            RaftMessageBody::Appended { .. } | RaftMessageBody::Rejected { .. } => "append_reply",
+            RaftMessageBody::Heartbeat { .. } => "heartbeat",
+            RaftMessageBody::HeartbeatReply { .. } => "heartbeat_reply",
+            RaftMessageBody::Snapshot(_) => "snapshot",
+            RaftMessageBody::SnapshotReply { .. } => "snapshot_reply",
+            RaftMessageBody::AskIndex { .. } => "ask_index",
+            RaftMessageBody::Index { .. } => "index",
+            RaftMessageBody::TimeoutNow {} => "timeout_now",
+            RaftMessageBody::Introduce {} => "introduce",
+            RaftMessageBody::Known {} => "known",
+            RaftMessageBody::Stranger { .. } => "stranger",
         }
     }
 
@@ -163,11 +163,11 @@ impl RaftBody {
     pub fn is_from_a_leader(&self) -> bool {
         matches!(
             self,
-            RaftBody::Append { .. }
-                | RaftBody::Heartbeat { .. }
-                | RaftBody::Snapshot(_)
-                | RaftBody::Index { .. }
-                | RaftBody::TimeoutNow {}
+            RaftMessageBody::Append { .. }
+                | RaftMessageBody::Heartbeat { .. }
+                | RaftMessageBody::Snapshot(_)
+                | RaftMessageBody::Index { .. }
+                | RaftMessageBody::TimeoutNow {}
         )
     }
 }

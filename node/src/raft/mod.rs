@@ -40,19 +40,28 @@ mod log;
 mod machine;
 mod membership;
 mod message;
+mod non_atomic;
 mod reads;
 mod record;
 mod session;
 mod snapshot;
 mod terms;
-mod torn;
 mod transaction;
 mod transfer;
 
-pub use config::{RaftConfig, Reads};
+pub use config::{RaftConfig, RaftReadMode};
 pub use core::RaftCore;
-pub use entry::{Command, Entry, Operation};
+pub use entry::{RaftCommand, RaftEntry, WriteOperation};
 pub use hash::fnv1a;
-pub use machine::{Answer, Applied, Held, Machine};
-pub use membership::Membership;
-pub use message::{RaftBody, RaftMessage, SnapshotPart};
+pub use machine::{ApplyResult, CommandResult, StateMachine, StoredValue};
+pub use membership::RaftMembership;
+pub use message::{RaftMessage, RaftMessageBody, SnapshotChunk};
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ApplyResult as Applied, CommandResult as Answer, RaftCommand as Command, RaftEntry as Entry,
+    RaftMembership as Membership, RaftMessageBody as RaftBody, RaftReadMode as Reads,
+    SnapshotChunk as SnapshotPart, StateMachine as Machine, StoredValue as Held,
+    WriteOperation as Operation,
+};

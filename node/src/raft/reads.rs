@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::config::Reads;
-use super::core::{NS_PER_MS, RaftCore, Step};
-use super::forward::Forwarded;
-use super::machine::version;
-use super::message::RaftBody;
+use super::config::RaftReadMode;
+use super::core::{NS_PER_MS, RaftCore, RaftStepContext};
+use super::forward::FollowerReads;
+use super::machine::client_version;
+use super::message::RaftMessageBody;
 use crate::bugs::Bug;
-use crate::core::{ClientRef, Now};
-use crate::members::Text;
-use crate::message::{Outcome, Part, RequestHeader};
-use crate::trace::RaftEvent;
+use crate::core::{ClientRef, StepTime};
+use crate::members::SharedStr;
+use crate::message::{ReplyBody, RequestFrameHeader, TransactionPart};
+use crate::trace::RaftNodeEvent;
 
 /// Maximum number of pending reads.
-const OPEN_MAX: usize = 8192;
+const PENDING_READS_MAX: usize = 8192;
 
 /// Lease length, in tenths of the election timeout. The remaining 10 % allows for response time and
 /// clock drift.
@@ -23,10 +23,10 @@ const LEASE_TENTHS: u64 = 9;
 
 /// A leader's heartbeat rounds and the lease that they grant.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(super) struct HeartbeatRounds {
     last: u64,
     /// Number and wall-clock start time of each round that no quorum has acknowledged yet.
-    begun: VecDeque<(u64, u64)>,
+    unconfirmed: VecDeque<(u64, u64)>,
     /// Wall-clock time at which the lease expires.
     lease_until_wall_ns: u64,
     /// True once a leadership transfer began in this term, after which an election may start at any
@@ -34,20 +34,20 @@ pub(super) struct Rounds {
     pub(super) is_lease_revoked: bool,
 }
 
-impl Rounds {
+impl HeartbeatRounds {
     /// Starts a new round and returns its number.
-    pub(super) fn begin(&mut self, now: Now) -> u64 {
+    pub(super) fn begin(&mut self, now: StepTime) -> u64 {
         self.last += 1;
-        self.begun.push_back((self.last, now.wall_ns));
+        self.unconfirmed.push_back((self.last, now.wall_ns));
         self.last
     }
 
     /// Records that a quorum acknowledged `round`. The lease runs from the start of that round.
     fn confirm(&mut self, round: u64, lease_ns: u64) {
         while let Some((_, wall_ns)) =
-            self.begun.front().copied().filter(|(begun, _)| *begun <= round)
+            self.unconfirmed.front().copied().filter(|(begun, _)| *begun <= round)
         {
-            self.begun.pop_front();
+            self.unconfirmed.pop_front();
             self.lease_until_wall_ns = wall_ns.saturating_add(lease_ns);
         }
     }
@@ -57,93 +57,93 @@ impl Rounds {
         self.last
     }
 
-    fn has_lease(&self, now: Now) -> bool {
+    fn has_lease(&self, now: StepTime) -> bool {
         !self.is_lease_revoked && now.wall_ns < self.lease_until_wall_ns
     }
 }
 
 /// The reads that have not been answered yet.
 #[derive(Debug, Default)]
-pub(super) struct OpenReads {
-    open: BTreeMap<u64, Read>,
+pub(super) struct PendingReads {
+    by_id: BTreeMap<u64, PendingRead>,
     /// Pairs of deadline and read ID.
-    agenda: BTreeSet<(u64, u64)>,
-    last: u64,
+    deadlines: BTreeSet<(u64, u64)>,
+    last_id: u64,
     /// Reads that arrived after the current heartbeat round began.
     waiting: Vec<u64>,
-    asked: Option<Asked>,
+    confirming: Option<ReadIndexBatch>,
     /// Reads that wait for a read index from another node, the leader.
-    pub(super) forwarded: Forwarded,
+    pub(super) forwarded: FollowerReads,
 }
 
 #[derive(Debug)]
-struct Read {
-    asker: Asker,
+struct PendingRead {
+    requester: ReadRequester,
     begun_ns: u64,
     deadline_ns: u64,
 }
 
 /// The client or member that waits for a read.
 #[derive(Debug)]
-pub(super) enum Asker {
+pub(super) enum ReadRequester {
     /// A client of this node.
-    Client { client: ClientRef, wanted: Wanted, name: Option<Text>, sequence: Option<u64> },
+    Client { client: ClientRef, target: ReadTarget, name: Option<SharedStr>, sequence: Option<u64> },
     /// A follower that needs a read index for its own clients.
-    Member { member: Text, id: u64 },
+    Member { member: SharedStr, id: u64 },
 }
 
 /// The key or keys that a client reads.
 #[derive(Debug)]
-pub(super) enum Wanted {
+pub(super) enum ReadTarget {
     /// The value of a key.
-    Key(Text),
+    Key(SharedStr),
     /// A read-only transaction, which reads several keys atomically.
-    Parts(Vec<Part>),
+    Parts(Vec<TransactionPart>),
 }
 
 /// Reads that wait for a quorum to acknowledge one heartbeat round.
 #[derive(Debug)]
-struct Asked {
+struct ReadIndexBatch {
     round: u64,
     /// The commit index when the round began, which was after all these reads arrived.
     index: u64,
     reads: Vec<u64>,
 }
 
-impl Wanted {
+impl ReadTarget {
     /// Returns the first key, because the trace names only one key per read.
-    fn first_key(&self) -> Text {
+    fn first_key(&self) -> SharedStr {
         match self {
-            Wanted::Key(key) => key.clone(),
-            Wanted::Parts(parts) => parts.first().map_or("".into(), |part| part.key().clone()),
+            ReadTarget::Key(key) => key.clone(),
+            ReadTarget::Parts(parts) => parts.first().map_or("".into(), |part| part.key().clone()),
         }
     }
 }
 
-impl OpenReads {
+impl PendingReads {
     pub(super) fn wake_at_ns(&self) -> Option<u64> {
-        self.agenda.first().map(|(at_ns, _)| *at_ns)
+        self.deadlines.first().map(|(at_ns, _)| *at_ns)
     }
 
     pub(super) fn count(&self) -> usize {
-        self.open.len()
+        self.by_id.len()
     }
 
     /// Queues these reads for the next heartbeat round.
-    pub(super) fn wait(&mut self, reads: Vec<u64>) {
+    pub(super) fn queue_for_next_round(&mut self, reads: Vec<u64>) {
         self.waiting.extend(reads);
     }
 
-    fn add(&mut self, read: Read) -> u64 {
-        self.last += 1;
-        self.agenda.insert((read.deadline_ns, self.last));
-        self.open.insert(self.last, read);
-        self.last
+    fn add(&mut self, read: PendingRead) -> u64 {
+        self.last_id += 1;
+        self.deadlines.insert((read.deadline_ns, self.last_id));
+        self.by_id.insert(self.last_id, read);
+        self.last_id
     }
 
-    fn take(&mut self, number: u64) -> Option<Read> {
-        let read = self.open.remove(&number)?;
-        self.agenda.remove(&(read.deadline_ns, number));
+    fn remove(&mut self, id: u64) -> Option<PendingRead> {
+        let read = self.by_id.remove(&id)?;
+        self.deadlines.remove(&(read.deadline_ns, id));
         Some(read)
     }
 }
@@ -151,93 +151,102 @@ impl OpenReads {
 impl RaftCore {
     pub(super) fn begin_read(
         &mut self,
-        step: &mut Step<'_>,
+        step: &mut RaftStepContext<'_>,
         client: ClientRef,
-        header: RequestHeader,
-        wanted: Wanted,
+        header: RequestFrameHeader,
+        target: ReadTarget,
     ) {
-        let read = Read {
+        let read = PendingRead {
             begun_ns: step.now.mono_ns,
             deadline_ns: self.deadline_ns(step.now, &header),
-            asker: Asker::Client { client, wanted, name: header.client, sequence: header.seq },
+            requester: ReadRequester::Client {
+                client,
+                target,
+                name: header.client,
+                sequence: header.seq,
+            },
         };
-        if self.config.reads == Reads::Local {
-            return self.serve(step, &read, self.applied, Reads::Local);
+        if self.config.reads == RaftReadMode::Local {
+            return self.serve_read(step, &read, self.applied, RaftReadMode::Local);
         }
-        if self.config.reads == Reads::Lease && self.may_read_by_lease(step.now) {
-            return self.serve(step, &read, self.commit, Reads::Lease);
+        if self.config.reads == RaftReadMode::Lease && self.may_read_by_lease(step.now) {
+            return self.serve_read(step, &read, self.commit, RaftReadMode::Lease);
         }
-        let leads = self.leading().is_some();
-        if leads && self.has(Bug::R15) {
-            return self.serve(step, &read, self.commit, Reads::ReadIndex);
+        let is_leader = self.leader_state().is_some();
+        if is_leader && self.has_bug(Bug::R15) {
+            return self.serve_read(step, &read, self.commit, RaftReadMode::ReadIndex);
         }
-        if !leads && (self.leader.is_none() || !self.is_voter()) {
-            return step.reply(client, Outcome::not_leader(self.leader_node()));
+        if !is_leader && (self.leader.is_none() || !self.is_voter()) {
+            return step.reply(client, ReplyBody::not_leader(self.leader_node()));
         }
-        if self.reads.count() >= OPEN_MAX {
+        if self.reads.count() >= PENDING_READS_MAX {
             let message = format!("{} reads are already in progress", self.reads.count());
-            return step.reply(client, Outcome::failed("overloaded", message));
+            return step.reply(client, ReplyBody::failed("overloaded", message));
         }
         let number = self.reads.add(read);
-        if leads {
+        if is_leader {
             self.reads.waiting.push(number);
-            self.ask_for_reads(step);
+            self.start_read_round(step);
         } else {
-            self.reads.forwarded.wait(number);
-            self.ask_leader(step);
+            self.reads.forwarded.enqueue(number);
+            self.request_read_index(step);
         }
     }
 
     /// Starts a ReadIndex read on the leader for another member. A majority always confirms it.
-    pub(super) fn begin_confirmed_read(&mut self, step: &mut Step<'_>, asker: Asker) {
-        if self.reads.count() >= OPEN_MAX {
+    pub(super) fn begin_read_index(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        requester: ReadRequester,
+    ) {
+        if self.reads.count() >= PENDING_READS_MAX {
             return; // the requester will retry
         }
         let begun_ns = step.now.mono_ns;
-        let number = self.reads.add(Read {
-            asker,
+        let number = self.reads.add(PendingRead {
+            requester,
             begun_ns,
             deadline_ns: begun_ns
                 .saturating_add(self.config.op_timeout_ms.saturating_mul(NS_PER_MS)),
         });
         self.reads.waiting.push(number);
-        self.ask_for_reads(step);
+        self.start_read_round(step);
     }
 
     /// Returns whether the lease is valid on the leader's wall clock and the commit index is
     /// current.
-    fn may_read_by_lease(&self, now: Now) -> bool {
-        self.has_committed_in_its_term()
-            && self.leading().is_some_and(|leader| leader.rounds.has_lease(now))
+    fn may_read_by_lease(&self, now: StepTime) -> bool {
+        self.has_committed_in_current_term()
+            && self.leader_state().is_some_and(|leader| leader.rounds.has_lease(now))
     }
 
     /// Starts a heartbeat round for the waiting reads, unless one is in progress or the leader has
     /// not yet committed in its term.
-    pub(super) fn ask_for_reads(&mut self, step: &mut Step<'_>) {
-        if self.reads.asked.is_some()
+    pub(super) fn start_read_round(&mut self, step: &mut RaftStepContext<'_>) {
+        if self.reads.confirming.is_some()
             || self.reads.waiting.is_empty()
-            || !(self.has_committed_in_its_term() || self.has(Bug::R16))
+            || !(self.has_committed_in_current_term() || self.has_bug(Bug::R16))
         {
             return;
         }
         self.send_heartbeats(step);
-        let Some(leader) = self.leading() else { return };
-        self.reads.asked = Some(Asked {
+        let Some(leader) = self.leader_state() else { return };
+        self.reads.confirming = Some(ReadIndexBatch {
             round: leader.rounds.last,
             index: self.commit,
             reads: std::mem::take(&mut self.reads.waiting),
         });
-        self.settle_rounds(step);
+        self.process_confirmed_rounds(step);
     }
 
     /// Extends the lease and serves reads for the heartbeat rounds that a quorum has acknowledged.
-    pub(super) fn settle_rounds(&mut self, step: &mut Step<'_>) {
-        let tenths = if self.has(Bug::R17) { 4 * LEASE_TENTHS } else { LEASE_TENTHS };
+    pub(super) fn process_confirmed_rounds(&mut self, step: &mut RaftStepContext<'_>) {
+        let tenths = if self.has_bug(Bug::R17) { 4 * LEASE_TENTHS } else { LEASE_TENTHS };
         let lease_ns = self.config.election_ms.saturating_mul(NS_PER_MS) / 10 * tenths;
         let own = self.member().clone();
         let (_, membership) = self.configs.latest();
-        let Some(leader) = self.leading() else { return };
-        let answered = |member: &Text| match leader.progress.get(member) {
+        let Some(leader) = self.leader_state() else { return };
+        let answered = |member: &SharedStr| match leader.progress.get(member) {
             Some(progress) => progress.round,
             None if *member == own => leader.rounds.last,
             None => 0,
@@ -246,53 +255,66 @@ impl RaftCore {
         if let Some(leader) = self.leader_mut() {
             leader.rounds.confirm(confirmed, lease_ns);
         }
-        if let Some(Asked { index, reads, .. }) =
-            self.reads.asked.take_if(|asked| asked.round <= confirmed)
+        if let Some(ReadIndexBatch { index, reads, .. }) =
+            self.reads.confirming.take_if(|asked| asked.round <= confirmed)
         {
-            self.serve_all(step, reads, index);
-            self.ask_for_reads(step);
+            self.serve_reads(step, reads, index);
+            self.start_read_round(step);
         }
     }
 
     /// Answers the reads whose read index was confirmed as `index`.
-    pub(super) fn serve_all(&mut self, step: &mut Step<'_>, reads: Vec<u64>, index: u64) {
+    pub(super) fn serve_reads(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        reads: Vec<u64>,
+        index: u64,
+    ) {
         for number in reads {
-            if let Some(read) = self.reads.take(number) {
-                self.serve(step, &read, index, Reads::ReadIndex);
+            if let Some(read) = self.reads.remove(number) {
+                self.serve_read(step, &read, index, RaftReadMode::ReadIndex);
             }
         }
     }
 
     /// Answers a read from the state machine, which has applied `index`.
-    fn serve(&mut self, step: &mut Step<'_>, read: &Read, index: u64, basis: Reads) {
-        let (client, wanted, name, sequence) = match &read.asker {
-            Asker::Member { member, id } => {
+    fn serve_read(
+        &mut self,
+        step: &mut RaftStepContext<'_>,
+        read: &PendingRead,
+        index: u64,
+        basis: RaftReadMode,
+    ) {
+        let (client, target, name, sequence) = match &read.requester {
+            ReadRequester::Member { member, id } => {
                 let (member, id) = (member.clone(), *id);
-                return self.send(step, &member, RaftBody::Index { id, index });
+                return self.send(step, &member, RaftMessageBody::Index { id, index });
             }
-            Asker::Client { client, wanted, name, sequence } => (*client, wanted, name, *sequence),
+            ReadRequester::Client { client, target, name, sequence } => {
+                (*client, target, name, *sequence)
+            }
         };
-        step.trace(RaftEvent::Read {
+        step.trace(RaftNodeEvent::Read {
             client: name.clone(),
             sequence,
-            key: wanted.first_key(),
+            key: target.first_key(),
             index,
             applied: self.applied,
             basis: basis.name(),
             begun_ns: read.begun_ns,
-            term: self.hard.term,
+            term: self.hard_state.term,
         });
-        let outcome = match wanted {
-            Wanted::Key(key) => {
-                let held = self.machine.get(key);
-                Outcome::Value {
-                    value: held.map(|held| held.value.clone()),
-                    version: held.map(|held| version(held.at)),
+        let outcome = match target {
+            ReadTarget::Key(key) => {
+                let stored = self.machine.get(key);
+                ReplyBody::Value {
+                    value: stored.map(|stored| stored.value.clone()),
+                    version: stored.map(|stored| client_version(stored.at)),
                 }
             }
-            Wanted::Parts(parts) => {
+            ReadTarget::Parts(parts) => {
                 let at = (self.applied, self.log.term_at(self.applied).unwrap_or(0));
-                self.machine.read_all(at, parts).outcome()
+                self.machine.execute_read_only(at, parts).outcome()
             }
         };
         step.reply(client, outcome);
@@ -300,26 +322,26 @@ impl RaftCore {
 
     /// Fails all pending client reads, which is safe because reads change nothing. Members retry
     /// theirs.
-    pub(super) fn abandon_reads(&mut self, step: &mut Step<'_>) {
-        for read in std::mem::take(&mut self.reads.open).into_values() {
-            if let Asker::Client { client, .. } = read.asker {
-                step.reply(client, Outcome::not_leader(self.leader_node()));
+    pub(super) fn fail_pending_reads(&mut self, step: &mut RaftStepContext<'_>) {
+        for read in std::mem::take(&mut self.reads.by_id).into_values() {
+            if let ReadRequester::Client { client, .. } = read.requester {
+                step.reply(client, ReplyBody::not_leader(self.leader_node()));
             }
         }
-        self.reads.agenda.clear();
+        self.reads.deadlines.clear();
         self.reads.waiting.clear();
-        self.reads.asked = None;
+        self.reads.confirming = None;
     }
 
-    pub(super) fn end_late_reads(&mut self, step: &mut Step<'_>) {
+    pub(super) fn expire_reads(&mut self, step: &mut RaftStepContext<'_>) {
         while let Some((_, number)) =
-            self.reads.agenda.first().copied().filter(|(at_ns, _)| *at_ns <= step.now.mono_ns)
+            self.reads.deadlines.first().copied().filter(|(at_ns, _)| *at_ns <= step.now.mono_ns)
         {
-            let Some(read) = self.reads.take(number) else { return };
+            let Some(read) = self.reads.remove(number) else { return };
             self.reads.waiting.retain(|waiting| *waiting != number);
-            if let Asker::Client { client, .. } = read.asker {
+            if let ReadRequester::Client { client, .. } = read.requester {
                 let message = "a majority did not confirm this node's leadership in time";
-                step.reply(client, Outcome::failed("no-quorum", message));
+                step.reply(client, ReplyBody::failed("no-quorum", message));
             }
         }
     }

@@ -10,78 +10,78 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::hash::{extend, fnv1a, spread};
-use super::machine::Answer;
+use super::hash::{fnv1a, fnv1a_extend, mix64};
+use super::machine::CommandResult;
 
 /// Number of results cached per session, which limits a client's in-flight commands.
-pub(super) const ANSWERS_MAX: usize = 16;
+pub(super) const CACHED_RESULTS_MAX: usize = 16;
 
 /// The deduplication state of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Session {
+struct ClientSession {
     /// Index of the last log entry that used this session.
     used: u64,
     /// Highest sequence number whose result was evicted. A command at or below it may be a retry.
     floor: u64,
     /// Cached results by sequence number.
-    answers: BTreeMap<u64, Answer>,
+    answers: BTreeMap<u64, CommandResult>,
 }
 
 /// The result of checking whether a session command is a duplicate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum SessionLookup {
     /// The command was never applied.
     New,
     /// The command was already applied, with this result.
-    Before(Answer),
+    Duplicate(CommandResult),
     /// The session or the cached result was evicted, so the command may be a duplicate.
-    Forgotten,
+    Expired,
 }
 
 /// All open sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sessions {
-    open: BTreeMap<u64, Session>,
+pub(super) struct SessionTable {
+    open: BTreeMap<u64, ClientSession>,
     /// Pairs of last-use index and session ID, for LRU eviction.
-    by_use: BTreeSet<(u64, u64)>,
+    by_last_use: BTreeSet<(u64, u64)>,
     /// Wrapping sum of the session hashes, so that it can be updated incrementally.
     hash: u64,
 }
 
-impl Sessions {
+impl SessionTable {
     /// Opens a session whose ID is `index`, and evicts the least recently used beyond
     /// `sessions_max`.
     pub(super) fn open(&mut self, index: u64, sessions_max: u64) {
-        self.put(index, Session { used: index, ..Session::default() });
+        self.insert(index, ClientSession { used: index, ..ClientSession::default() });
         while self.open.len() as u64 > sessions_max.max(1) {
-            let Some((_, oldest)) = self.by_use.first().copied() else { break };
-            self.take(oldest);
+            let Some((_, oldest)) = self.by_last_use.first().copied() else { break };
+            self.remove(oldest);
         }
     }
 
     /// Checks whether a command is a duplicate, and marks its session as used at `index`.
-    pub(super) fn look_up(&mut self, index: u64, id: u64, sequence: u64) -> Seen {
-        let Some(mut session) = self.take(id) else { return Seen::Forgotten };
+    pub(super) fn check_duplicate(&mut self, index: u64, id: u64, sequence: u64) -> SessionLookup {
+        let Some(mut session) = self.remove(id) else { return SessionLookup::Expired };
         session.used = index;
-        let seen = match session.answers.get(&sequence) {
-            Some(answer) => Seen::Before(answer.clone()),
-            None if sequence <= session.floor => Seen::Forgotten,
-            None => Seen::New,
+        let lookup = match session.answers.get(&sequence) {
+            Some(answer) => SessionLookup::Duplicate(answer.clone()),
+            None if sequence <= session.floor => SessionLookup::Expired,
+            None => SessionLookup::New,
         };
-        self.put(id, session);
-        seen
+        self.insert(id, session);
+        lookup
     }
 
     /// Caches the result of a new command, evicting the oldest result if the cache is full.
-    pub(super) fn keep(&mut self, id: u64, sequence: u64, answer: Answer) {
-        let Some(mut session) = self.take(id) else { return };
-        session.answers.insert(sequence, answer);
-        if session.answers.len() > ANSWERS_MAX
+    pub(super) fn cache_result(&mut self, id: u64, sequence: u64, result: CommandResult) {
+        let Some(mut session) = self.remove(id) else { return };
+        session.answers.insert(sequence, result);
+        if session.answers.len() > CACHED_RESULTS_MAX
             && let Some((dropped, _)) = session.answers.pop_first()
         {
             session.floor = dropped;
         }
-        self.put(id, session);
+        self.insert(id, session);
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -94,33 +94,35 @@ impl Sessions {
     }
 
     /// Parses the session table of a snapshot.
-    pub(super) fn decode(text: &str) -> serde_json::Result<Sessions> {
-        let mut sessions = Sessions::default();
-        let open: BTreeMap<u64, Session> = serde_json::from_str(text)?;
-        open.into_iter().for_each(|(id, session)| sessions.put(id, session));
+    pub(super) fn decode(text: &str) -> serde_json::Result<SessionTable> {
+        let mut sessions = SessionTable::default();
+        let open: BTreeMap<u64, ClientSession> = serde_json::from_str(text)?;
+        open.into_iter().for_each(|(id, session)| sessions.insert(id, session));
         Ok(sessions)
     }
 
-    fn put(&mut self, id: u64, session: Session) {
-        self.hash = self.hash.wrapping_add(hash_of(id, &session));
-        self.by_use.insert((session.used, id));
+    fn insert(&mut self, id: u64, session: ClientSession) {
+        self.hash = self.hash.wrapping_add(hash_session(id, &session));
+        self.by_last_use.insert((session.used, id));
         self.open.insert(id, session);
     }
 
-    fn take(&mut self, id: u64) -> Option<Session> {
+    fn remove(&mut self, id: u64) -> Option<ClientSession> {
         let session = self.open.remove(&id)?;
-        self.by_use.remove(&(session.used, id));
-        self.hash = self.hash.wrapping_sub(hash_of(id, &session));
+        self.by_last_use.remove(&(session.used, id));
+        self.hash = self.hash.wrapping_sub(hash_session(id, &session));
         Some(session)
     }
 }
 
 /// Returns a session's contribution to the state hash: its ID, last use and cached sequence range.
-fn hash_of(id: u64, session: &Session) -> u64 {
+fn hash_session(id: u64, session: &ClientSession) -> u64 {
     let newest = session.answers.last_key_value().map_or(0, |(sequence, _)| *sequence);
     let numbers = [id, session.used, session.floor, session.answers.len() as u64, newest];
-    spread(
-        numbers.iter().fold(fnv1a(b"session"), |hash, number| extend(hash, &number.to_be_bytes())),
+    mix64(
+        numbers
+            .iter()
+            .fold(fnv1a(b"session"), |hash, number| fnv1a_extend(hash, &number.to_be_bytes())),
     )
 }
 
@@ -128,58 +130,58 @@ fn hash_of(id: u64, session: &Session) -> u64 {
 mod tests {
     use super::*;
 
-    fn answer(index: u64) -> Answer {
-        Answer::Stored { at: (index, 1) }
+    fn stored_at(index: u64) -> CommandResult {
+        CommandResult::Stored { at: (index, 1) }
     }
 
-    fn apply(sessions: &mut Sessions, index: u64, id: u64, sequence: u64) -> Seen {
-        let seen = sessions.look_up(index, id, sequence);
-        if seen == Seen::New {
-            sessions.keep(id, sequence, answer(index));
+    fn apply(sessions: &mut SessionTable, index: u64, id: u64, sequence: u64) -> SessionLookup {
+        let lookup = sessions.check_duplicate(index, id, sequence);
+        if lookup == SessionLookup::New {
+            sessions.cache_result(id, sequence, stored_at(index));
         }
-        seen
+        lookup
     }
 
     #[test]
     fn a_retry_gets_the_first_answer() {
-        let mut sessions = Sessions::default();
+        let mut sessions = SessionTable::default();
         sessions.open(5, 10);
-        assert_eq!(apply(&mut sessions, 6, 5, 2), Seen::New);
-        assert_eq!(apply(&mut sessions, 7, 5, 1), Seen::New, "overtaken, not retried");
-        assert_eq!(apply(&mut sessions, 8, 5, 2), Seen::Before(answer(6)));
-        assert_eq!(apply(&mut sessions, 9, 4, 2), Seen::Forgotten, "no such session");
+        assert_eq!(apply(&mut sessions, 6, 5, 2), SessionLookup::New);
+        assert_eq!(apply(&mut sessions, 7, 5, 1), SessionLookup::New, "overtaken, not retried");
+        assert_eq!(apply(&mut sessions, 8, 5, 2), SessionLookup::Duplicate(stored_at(6)));
+        assert_eq!(apply(&mut sessions, 9, 4, 2), SessionLookup::Expired, "no such session");
     }
 
     #[test]
-    fn what_is_older_than_the_kept_answers_is_refused() {
-        let mut sessions = Sessions::default();
+    fn a_command_older_than_the_cached_results_is_rejected() {
+        let mut sessions = SessionTable::default();
         sessions.open(1, 10);
-        for sequence in 1..=ANSWERS_MAX as u64 + 1 {
-            assert_eq!(apply(&mut sessions, sequence + 1, 1, sequence), Seen::New);
+        for sequence in 1..=CACHED_RESULTS_MAX as u64 + 1 {
+            assert_eq!(apply(&mut sessions, sequence + 1, 1, sequence), SessionLookup::New);
         }
-        assert_eq!(apply(&mut sessions, 90, 1, 1), Seen::Forgotten);
-        assert!(matches!(apply(&mut sessions, 91, 1, 2), Seen::Before(_)));
+        assert_eq!(apply(&mut sessions, 90, 1, 1), SessionLookup::Expired);
+        assert!(matches!(apply(&mut sessions, 91, 1, 2), SessionLookup::Duplicate(_)));
     }
 
     #[test]
-    fn the_session_that_was_not_used_for_longest_is_closed() {
-        let mut sessions = Sessions::default();
+    fn the_least_recently_used_session_is_evicted() {
+        let mut sessions = SessionTable::default();
         sessions.open(1, 2);
         sessions.open(2, 2);
         apply(&mut sessions, 3, 1, 1);
         sessions.open(4, 2);
-        assert_eq!(apply(&mut sessions, 5, 2, 1), Seen::Forgotten);
-        assert!(matches!(apply(&mut sessions, 6, 1, 1), Seen::Before(_)));
+        assert_eq!(apply(&mut sessions, 5, 2, 1), SessionLookup::Expired);
+        assert!(matches!(apply(&mut sessions, 6, 1, 1), SessionLookup::Duplicate(_)));
     }
 
     #[test]
-    fn a_snapshot_brings_everything_back_and_the_hash_tells_tables_apart() {
-        let mut sessions = Sessions::default();
+    fn sessions_round_trip_and_different_tables_hash_differently() {
+        let mut sessions = SessionTable::default();
         sessions.open(1, 9);
         let empty = sessions.hash();
         apply(&mut sessions, 2, 1, 1);
         assert_ne!(sessions.hash(), empty);
         let text = serde_json::to_string(&sessions.encode()).unwrap();
-        assert_eq!(Sessions::decode(&text).unwrap(), sessions);
+        assert_eq!(SessionTable::decode(&text).unwrap(), sessions);
     }
 }

@@ -5,91 +5,106 @@
 
 use std::collections::BTreeMap;
 
-use super::machine::{APPENDED_BYTES_MAX, Answer, Machine};
-use crate::members::Text;
-use crate::message::Part;
-use crate::trace::Place;
+use super::machine::{APPENDED_BYTES_MAX, CommandResult, StateMachine};
+use crate::members::SharedStr;
+use crate::message::TransactionPart;
+use crate::trace::LogPosition;
 
 /// The reads and writes of an evaluated transaction, before the writes are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Draft {
+pub(super) struct TransactionEffects {
     /// The value that each micro-operation read; `None` for a write or a missing key.
-    pub(super) seen: Vec<Option<Text>>,
+    pub(super) reads: Vec<Option<SharedStr>>,
     /// The final value of each written key.
-    pub(super) written: BTreeMap<Text, Text>,
+    pub(super) writes: BTreeMap<SharedStr, SharedStr>,
 }
 
 /// The reason why a transaction aborts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum AbortReason {
     /// An `Add` met a non-numeric value, overflowed or would give a negative result.
-    Number,
+    InvalidNumber,
     /// An appended value, or the total of the values read, exceeds the size limit.
     TooLarge,
 }
 
-impl Machine {
+impl StateMachine {
     /// Executes the micro-operations in order, atomically.
-    pub(super) fn transact(&mut self, at: Place, parts: &[Part]) -> Answer {
-        match self.draft(parts) {
-            Ok(Draft { seen, written }) => {
+    pub(super) fn execute_transaction(
+        &mut self,
+        at: LogPosition,
+        parts: &[TransactionPart],
+    ) -> CommandResult {
+        match self.evaluate_transaction(parts) {
+            Ok(TransactionEffects { reads: seen, writes: written }) => {
                 for (key, value) in written {
                     self.write(&key, Some(value), at);
                 }
-                Answer::Transaction { committed: true, seen, at }
+                CommandResult::Transaction { committed: true, seen, at }
             }
-            Err(Refusal::Number) => Answer::Transaction { committed: false, seen: Vec::new(), at },
-            Err(Refusal::TooLarge) => Answer::TooLarge {},
+            Err(AbortReason::InvalidNumber) => {
+                CommandResult::Transaction { committed: false, seen: Vec::new(), at }
+            }
+            Err(AbortReason::TooLarge) => CommandResult::TooLarge {},
         }
     }
 
     /// Executes a read-only transaction on the current state, which is the state after entry `at`.
-    pub(super) fn read_all(&self, at: Place, parts: &[Part]) -> Answer {
-        match self.draft(parts) {
-            Ok(Draft { seen, .. }) => Answer::Transaction { committed: true, seen, at },
-            Err(_) => Answer::TooLarge {},
+    pub(super) fn execute_read_only(
+        &self,
+        at: LogPosition,
+        parts: &[TransactionPart],
+    ) -> CommandResult {
+        match self.evaluate_transaction(parts) {
+            Ok(TransactionEffects { reads: seen, .. }) => {
+                CommandResult::Transaction { committed: true, seen, at }
+            }
+            Err(_) => CommandResult::TooLarge {},
         }
     }
 
     /// Computes a transaction's reads and writes without changing the state.
-    pub(super) fn draft(&self, parts: &[Part]) -> Result<Draft, Refusal> {
-        let mut draft = Draft::default();
+    pub(super) fn evaluate_transaction(
+        &self,
+        parts: &[TransactionPart],
+    ) -> Result<TransactionEffects, AbortReason> {
+        let mut effects = TransactionEffects::default();
         let mut bytes_read = 0;
         for part in parts {
             let key = part.key();
-            let now = || {
-                let written = draft.written.get(key);
-                written.or_else(|| self.get(key).map(|held| &held.value)).cloned()
+            let current_value = || {
+                let written = effects.writes.get(key);
+                written.or_else(|| self.get(key).map(|stored| &stored.value)).cloned()
             };
             let value = match part {
-                Part::Get { .. } => {
-                    let seen = now();
+                TransactionPart::Get { .. } => {
+                    let seen = current_value();
                     bytes_read += seen.as_ref().map_or(0, |seen| seen.len());
                     if bytes_read > APPENDED_BYTES_MAX {
-                        return Err(Refusal::TooLarge);
+                        return Err(AbortReason::TooLarge);
                     }
-                    draft.seen.push(seen);
+                    effects.reads.push(seen);
                     continue;
                 }
-                Part::Put { value, .. } => value.clone(),
-                Part::Append { value, .. } => {
-                    let before = now().unwrap_or_else(|| "".into());
+                TransactionPart::Put { value, .. } => value.clone(),
+                TransactionPart::Append { value, .. } => {
+                    let before = current_value().unwrap_or_else(|| "".into());
                     if before.len() + value.len() > APPENDED_BYTES_MAX {
-                        return Err(Refusal::TooLarge);
+                        return Err(AbortReason::TooLarge);
                     }
                     [before.as_ref(), value.as_ref()].concat().into()
                 }
-                Part::Add { amount, opening, .. } => {
-                    let before = now().map_or(Ok(*opening), |text| text.parse::<i64>());
+                TransactionPart::Add { amount, opening, .. } => {
+                    let before = current_value().map_or(Ok(*opening), |text| text.parse::<i64>());
                     let sum = before.ok().and_then(|before| before.checked_add(*amount));
-                    let sum = sum.filter(|sum| *sum >= 0).ok_or(Refusal::Number)?;
+                    let sum = sum.filter(|sum| *sum >= 0).ok_or(AbortReason::InvalidNumber)?;
                     sum.to_string().into()
                 }
             };
-            draft.written.insert(key.clone(), value);
-            draft.seen.push(None);
+            effects.writes.insert(key.clone(), value);
+            effects.reads.push(None);
         }
-        Ok(draft)
+        Ok(effects)
     }
 }
 
@@ -97,29 +112,31 @@ impl Machine {
 mod tests {
     use super::*;
 
-    fn get(key: &str) -> Part {
-        Part::Get { key: key.into() }
+    fn get(key: &str) -> TransactionPart {
+        TransactionPart::Get { key: key.into() }
     }
 
-    fn put(key: &str, value: &str) -> Part {
-        Part::Put { key: key.into(), value: value.into() }
+    fn put(key: &str, value: &str) -> TransactionPart {
+        TransactionPart::Put { key: key.into(), value: value.into() }
     }
 
-    fn append(key: &str, value: &str) -> Part {
-        Part::Append { key: key.into(), value: value.into() }
+    fn append(key: &str, value: &str) -> TransactionPart {
+        TransactionPart::Append { key: key.into(), value: value.into() }
     }
 
-    fn add(key: &str, amount: i64) -> Part {
-        Part::Add { key: key.into(), amount, opening: 100 }
+    fn add(key: &str, amount: i64) -> TransactionPart {
+        TransactionPart::Add { key: key.into(), amount, opening: 100 }
     }
 
     /// Applies transactions as entries 1, 2, … and returns the reads of each, or `None` if it
     /// aborted.
-    fn seen(transactions: &[&[Part]]) -> (Machine, Vec<Option<Vec<Option<String>>>>) {
-        let mut machine = Machine::default();
+    fn run_transactions(
+        transactions: &[&[TransactionPart]],
+    ) -> (StateMachine, Vec<Option<Vec<Option<String>>>>) {
+        let mut machine = StateMachine::default();
         let answers = transactions.iter().zip(1..).map(|(parts, index)| {
-            match machine.transact((index, 1), parts) {
-                Answer::Transaction { committed: true, seen, .. } => {
+            match machine.execute_transaction((index, 1), parts) {
+                CommandResult::Transaction { committed: true, seen, .. } => {
                     Some(seen.into_iter().map(|seen| seen.map(|text| text.to_string())).collect())
                 }
                 _ => None,
@@ -134,8 +151,8 @@ mod tests {
     }
 
     #[test]
-    fn parts_see_what_parts_before_them_wrote() {
-        let (_, seen) = seen(&[
+    fn a_transaction_reads_its_own_writes() {
+        let (_, seen) = run_transactions(&[
             &[get("x"), put("x", "1"), get("x"), append("l", "1,"), append("l", "2,"), get("l")],
             &[get("l"), get("x"), get("y")],
         ]);
@@ -145,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_refused_transaction_leaves_nothing_behind() {
-        let (machine, seen) = seen(&[
+        let (machine, seen) = run_transactions(&[
             &[add("a", -30), add("b", 30)],
             &[put("x", "1"), add("a", -71), add("b", 71)],
             &[put("x", "text")],
@@ -158,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_into_a_reply_is_refused() {
+    fn a_transaction_too_large_for_a_reply_is_rejected() {
         let long = "x".repeat(APPENDED_BYTES_MAX / 2 + 1);
-        let mut machine = Machine::default();
-        machine.transact((1, 1), &[put("a", &long)]);
+        let mut machine = StateMachine::default();
+        machine.execute_transaction((1, 1), &[put("a", &long)]);
         let before = machine.clone();
         for parts in [[get("a"), get("a")], [put("b", "1"), append("a", &long)]] {
-            assert_eq!(machine.transact((2, 1), &parts), Answer::TooLarge {});
+            assert_eq!(machine.execute_transaction((2, 1), &parts), CommandResult::TooLarge {});
             assert_eq!(machine, before);
         }
     }

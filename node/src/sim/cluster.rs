@@ -5,36 +5,36 @@ mod records;
 
 use std::collections::VecDeque;
 
-use super::agenda::Agenda;
-use super::chance::Chance;
-use super::digest::Digest;
+use super::digest::RunDigest;
 use super::disk::SimDisk;
-use super::network::{Letter, Network};
+use super::environment::SimEnvironment;
+use super::network::{SimNetwork, SimPacket};
 use super::panics;
-use super::process::{EnteredWake, Inbound, Process};
-use super::trace::TraceLog;
-use super::world::World;
-use crate::core::{ClientRef, Core, Effect, Event, Now, Stamp};
-use crate::members::{Members, NodeIndex};
-use crate::message::{Outcome, RequestBody, RequestHeader};
+use super::process::{CoreInput, ScheduledWake, SimProcess};
+use super::queue::SimEventQueue;
+use super::rng::SimRng;
+use super::trace::SimTraceLog;
+use crate::core::{ClientRef, CoreEffect, CoreEvent, FrameStamp, StepTime, StoreCore};
+use crate::members::{MemberTable, NodeIndex};
+use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
 use crate::quorum::QuorumCore;
 use crate::raft::RaftCore;
 
 /// Initial virtual time. It is not 0, which some code treats as "never".
-const BEGIN_NS: u64 = 1_000_000;
+const START_NS: u64 = 1_000_000;
 
 /// Wall-clock time at virtual time 0, in ns since 1970 (a day in 2006).
 const EPOCH_NS: u64 = 1 << 60;
 
 /// An event that the simulated cluster reports to its caller.
 #[derive(Debug)]
-pub enum Notice {
+pub enum SimNotification {
     /// A reply reached its client.
     Reply {
         /// The client that sent the request.
         client: ClientRef,
         /// The outcome of the request.
-        outcome: Outcome,
+        outcome: ReplyBody,
     },
     /// A timer fired; holds the token that the caller set it with.
     Timer(u64),
@@ -49,12 +49,12 @@ pub enum Notice {
 
 /// Counters of the work done in a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct SimCounters {
     /// Number of node starts, including restarts.
     pub starts: u64,
     /// Number of events taken from the queue.
     pub happenings: u64,
-    /// Number of calls to `Core::step`.
+    /// Number of calls to `StoreCore::step`.
     pub steps: u64,
     /// Number of messages sent between nodes.
     pub messages: u64,
@@ -64,117 +64,119 @@ pub struct Counts {
     pub replayed: u64,
 }
 
-enum Happening<M> {
-    Letter(Letter<M>),
+enum SimEvent<M> {
+    Message(SimPacket<M>),
     /// An input from the kernel or a client for one incarnation of a node.
     Inbound {
         at: NodeIndex,
-        life: u64,
-        inbound: Inbound<M>,
+        incarnation: u64,
+        inbound: CoreInput<M>,
     },
     Reply {
         from: NodeIndex,
-        life: u64,
+        incarnation: u64,
         client: ClientRef,
-        outcome: Outcome,
+        outcome: ReplyBody,
     },
     Synced {
         at: NodeIndex,
-        life: u64,
+        incarnation: u64,
     },
     Wake {
         at: NodeIndex,
-        life: u64,
+        incarnation: u64,
         due_ns: u64,
     },
     Timer(u64),
 }
 
-struct Node<C: Core> {
-    process: Option<Process<C>>,
+struct SimNode<C: StoreCore> {
+    process: Option<SimProcess<C>>,
     /// The current or most recent incarnation. It is durable before the node has any visible
     /// effect.
-    life: u64,
+    incarnation: u64,
     disk: SimDisk,
-    trace: TraceLog,
+    trace: SimTraceLog,
     /// Maps true time to the node's wall-clock time, both in ns since 1970.
     wall_clock: Box<dyn Fn(u64) -> u64>,
 }
 
 /// Returns a wall clock with a constant skew.
-fn ahead_by(skew_ns: i64) -> Box<dyn Fn(u64) -> u64> {
+fn skewed_clock(skew_ns: i64) -> Box<dyn Fn(u64) -> u64> {
     Box::new(move |true_ns| true_ns.saturating_add_signed(skew_ns))
 }
 
 /// A simulated cluster whose nodes all run a core of type `C`.
-pub struct Cluster<C: Core> {
-    world: World,
+pub struct SimCluster<C: StoreCore> {
+    environment: SimEnvironment,
     now_ns: u64,
-    agenda: Agenda<Happening<C::Message>>,
-    network: Network<C::Message>,
-    nodes: Vec<Node<C>>,
-    make: Box<dyn Fn(NodeIndex, u64) -> C>,
+    queue: SimEventQueue<SimEvent<C::Message>>,
+    network: SimNetwork<C::Message>,
+    nodes: Vec<SimNode<C>>,
+    make_core: Box<dyn Fn(NodeIndex, u64) -> C>,
     /// Notifications to return before the next event is processed.
-    notices: VecDeque<Notice>,
-    disks: Chance,
-    timers: Chance,
-    clients: Chance,
+    notifications: VecDeque<SimNotification>,
+    disk_rng: SimRng,
+    timer_rng: SimRng,
+    client_rng: SimRng,
     /// Buffer for a step's effects, reused to avoid allocation.
-    effects: Vec<Effect<C::Message>>,
-    digest: Digest,
-    counts: Counts,
+    effects: Vec<CoreEffect<C::Message>>,
+    digest: RunDigest,
+    counts: SimCounters,
 }
 
 /// A core whose event loop is monomorphised in this crate, because the calling crate may be
 /// optimised for size.
-pub trait Simulated: Core + Sized {
-    /// Calls [`Cluster::next_notice`], the simulator's hot loop.
-    fn next_notice(cluster: &mut Cluster<Self>) -> Option<Notice>;
+pub trait SimulatedCore: StoreCore + Sized {
+    /// Calls [`SimCluster::next_notice`], the simulator's hot loop.
+    fn next_notice(cluster: &mut SimCluster<Self>) -> Option<SimNotification>;
 }
 
-impl Simulated for QuorumCore {
-    fn next_notice(cluster: &mut Cluster<QuorumCore>) -> Option<Notice> {
+impl SimulatedCore for QuorumCore {
+    fn next_notice(cluster: &mut SimCluster<QuorumCore>) -> Option<SimNotification> {
         cluster.next_notice()
     }
 }
 
-impl Simulated for RaftCore {
-    fn next_notice(cluster: &mut Cluster<RaftCore>) -> Option<Notice> {
+impl SimulatedCore for RaftCore {
+    fn next_notice(cluster: &mut SimCluster<RaftCore>) -> Option<SimNotification> {
         cluster.next_notice()
     }
 }
 
-impl<C: Core> Cluster<C> {
+impl<C: StoreCore> SimCluster<C> {
     /// Creates a cluster with all nodes down. `make_core` builds the core for a node and an
     /// incarnation number, which starts at 1.
     pub fn new(
-        members: &Members,
-        world: World,
+        members: &MemberTable,
+        environment: SimEnvironment,
         seed: u64,
-        make: impl Fn(NodeIndex, u64) -> C + 'static,
-    ) -> Cluster<C> {
-        panics::watch();
-        let node = |at: NodeIndex| Node {
+        make_core: impl Fn(NodeIndex, u64) -> C + 'static,
+    ) -> SimCluster<C> {
+        panics::install_hook();
+        let node = |at: NodeIndex| SimNode {
             process: None,
-            life: 0,
+            incarnation: 0,
             disk: SimDisk::default(),
-            trace: TraceLog::new(members.name(at).clone()),
-            wall_clock: ahead_by(world.wall_skew_ns.get(usize::from(at.0)).copied().unwrap_or(0)),
+            trace: SimTraceLog::new(members.name(at).clone()),
+            wall_clock: skewed_clock(
+                environment.wall_skew_ns.get(usize::from(at.0)).copied().unwrap_or(0),
+            ),
         };
-        Cluster {
-            now_ns: BEGIN_NS,
-            agenda: Agenda::default(),
-            network: Network::new(members.count(), seed),
+        SimCluster {
+            now_ns: START_NS,
+            queue: SimEventQueue::default(),
+            network: SimNetwork::new(members.count(), seed),
             nodes: members.indices().map(node).collect(),
-            make: Box::new(make),
-            notices: VecDeque::new(),
-            disks: Chance::new(seed, "sim.disk"),
-            timers: Chance::new(seed, "sim.timer"),
-            clients: Chance::new(seed, "sim.client"),
+            make_core: Box::new(make_core),
+            notifications: VecDeque::new(),
+            disk_rng: SimRng::new(seed, "sim.disk"),
+            timer_rng: SimRng::new(seed, "sim.timer"),
+            client_rng: SimRng::new(seed, "sim.client"),
             effects: Vec::new(),
-            digest: Digest::default(),
-            counts: Counts::default(),
-            world,
+            digest: RunDigest::default(),
+            counts: SimCounters::default(),
+            environment,
         }
     }
 
@@ -195,12 +197,12 @@ impl<C: Core> Cluster<C> {
 
     /// Returns whether a node's process is up but paused.
     pub fn is_paused(&self, at: NodeIndex) -> bool {
-        self.node(at).process.as_ref().is_some_and(Process::is_paused)
+        self.node(at).process.as_ref().is_some_and(SimProcess::is_paused)
     }
 
     /// Returns a node's core, or `None` if the node is down.
     pub fn core(&self, at: NodeIndex) -> Option<&C> {
-        self.node(at).process.as_ref().map(Process::core)
+        self.node(at).process.as_ref().map(SimProcess::core)
     }
 
     /// Returns whether the directed link from `from` to `to` is cut.
@@ -210,7 +212,7 @@ impl<C: Core> Cluster<C> {
 
     /// Returns a node's current or most recent incarnation; 0 before its first start.
     pub fn incarnation(&self, at: NodeIndex) -> u64 {
-        self.node(at).life
+        self.node(at).incarnation
     }
 
     /// Returns a node's disk, which persists across restarts.
@@ -219,29 +221,29 @@ impl<C: Core> Cluster<C> {
     }
 
     /// Returns a node's trace over all its incarnations.
-    pub fn trace(&self, at: NodeIndex) -> &TraceLog {
+    pub fn trace(&self, at: NodeIndex) -> &SimTraceLog {
         &self.node(at).trace
     }
 
     /// Returns the traces of all nodes, in node order.
-    pub fn into_traces(self) -> Vec<TraceLog> {
+    pub fn into_traces(self) -> Vec<SimTraceLog> {
         self.nodes.into_iter().map(|node| node.trace).collect()
     }
 
     /// Returns a hash of all events so far.
-    pub fn digest(&self) -> Digest {
+    pub fn digest(&self) -> RunDigest {
         self.digest
     }
 
     /// Returns the counters of the work done so far.
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> SimCounters {
         self.counts
     }
 
-    /// Schedules a [`Notice::Timer`] with this token for `at_ns`, or for now if that is in the
+    /// Schedules a [`SimNotification::Timer`] with this token for `at_ns`, or for now if that is in the
     /// past.
     pub fn call_at(&mut self, at_ns: u64, token: u64) {
-        self.agenda.enter(at_ns.max(self.now_ns), Happening::Timer(token));
+        self.queue.schedule(at_ns.max(self.now_ns), SimEvent::Timer(token));
     }
 
     /// Sends a client request to a node. Returns false if the node is down. No reply arrives if the
@@ -250,98 +252,105 @@ impl<C: Core> Cluster<C> {
         &mut self,
         at: NodeIndex,
         client: ClientRef,
-        header: RequestHeader,
+        header: RequestFrameHeader,
         body: RequestBody,
     ) -> bool {
         if !self.is_up(at) {
             return false;
         }
-        let delay_ns = self.clients.delay_ns(self.world.clients);
-        let stamp = Stamp { incarnation: 0, lamport: header.lamport.unwrap_or(0) };
-        let event = Event::Request { client, header, body };
-        let inbound = Inbound { stamp, event };
-        self.enter_for(at, delay_ns, inbound);
+        let delay_ns = self.client_rng.delay_ns(self.environment.clients);
+        let stamp = FrameStamp { incarnation: 0, lamport: header.lamport.unwrap_or(0) };
+        let event = CoreEvent::Request { client, header, body };
+        let inbound = CoreInput { stamp, event };
+        self.schedule_input(at, delay_ns, inbound);
         true
     }
 
     /// Advances virtual time to the next notification. Returns `None` if no events remain.
-    pub fn next_notice(&mut self) -> Option<Notice> {
+    pub fn next_notice(&mut self) -> Option<SimNotification> {
         loop {
-            if let Some(notice) = self.notices.pop_front() {
+            if let Some(notice) = self.notifications.pop_front() {
                 return Some(notice);
             }
-            let (at_ns, number, happening) = self.agenda.next()?;
+            let (at_ns, number, event) = self.queue.pop()?;
             self.now_ns = at_ns;
             self.counts.happenings += 1;
-            self.digest.take(&(at_ns, number));
-            if let Some(notice) = self.happen(happening) {
+            self.digest.update(&(at_ns, number));
+            if let Some(notice) = self.dispatch_event(event) {
                 return Some(notice);
             }
         }
     }
 
-    fn happen(&mut self, happening: Happening<C::Message>) -> Option<Notice> {
-        match happening {
-            Happening::Letter(letter) => self.arrive(letter),
-            Happening::Inbound { at, life, inbound } => {
-                if self.lives(at, life) {
+    fn dispatch_event(&mut self, event: SimEvent<C::Message>) -> Option<SimNotification> {
+        match event {
+            SimEvent::Message(in_flight) => self.on_message_arrival(in_flight),
+            SimEvent::Inbound { at, incarnation, inbound } => {
+                if self.is_incarnation_alive(at, incarnation) {
                     self.deliver(at, inbound);
                 }
             }
-            Happening::Reply { from, life, client, outcome } => {
+            SimEvent::Reply { from, incarnation, client, outcome } => {
                 // A killed process resets its connections, so a reply in flight may be lost.
-                if self.lives(from, life) || self.clients.happens(500) {
-                    return Some(Notice::Reply { client, outcome });
+                if self.is_incarnation_alive(from, incarnation)
+                    || self.client_rng.bool_per_mille(500)
+                {
+                    return Some(SimNotification::Reply { client, outcome });
                 }
             }
-            Happening::Synced { at, life } => self.synced(at, life),
-            Happening::Wake { at, life, due_ns } => self.wake(at, life, due_ns),
-            Happening::Timer(token) => return Some(Notice::Timer(token)),
+            SimEvent::Synced { at, incarnation } => self.on_fsync_complete(at, incarnation),
+            SimEvent::Wake { at, incarnation, due_ns } => {
+                self.on_wake_timer(at, incarnation, due_ns)
+            }
+            SimEvent::Timer(token) => return Some(SimNotification::Timer(token)),
         }
         None
     }
 
-    fn arrive(&mut self, letter: Letter<C::Message>) {
-        let sender_lives = self.lives(letter.from, letter.from_life);
-        let Some(letter) = self.network.arrive(letter, sender_lives, &self.world) else {
+    fn on_message_arrival(&mut self, in_flight: SimPacket<C::Message>) {
+        let is_sender_alive = self.is_incarnation_alive(in_flight.from, in_flight.from_incarnation);
+        let Some(in_flight) =
+            self.network.try_deliver(in_flight, is_sender_alive, &self.environment)
+        else {
             return;
         };
-        let stamp = Stamp { incarnation: letter.from_life, lamport: letter.lamport };
-        let event = Event::Message { from: letter.from, message: letter.message };
-        self.deliver(letter.to, Inbound { stamp, event });
+        let stamp =
+            FrameStamp { incarnation: in_flight.from_incarnation, lamport: in_flight.lamport };
+        let event = CoreEvent::Message { from: in_flight.from, message: in_flight.message };
+        self.deliver(in_flight.to, CoreInput { stamp, event });
     }
 
     /// Delivers an input to a node, or queues it if the node is paused. Drops it if the node is
     /// down.
-    fn deliver(&mut self, at: NodeIndex, inbound: Inbound<C::Message>) {
+    fn deliver(&mut self, at: NodeIndex, inbound: CoreInput<C::Message>) {
         let Some(process) = &mut self.node_mut(at).process else { return };
         if process.is_paused() {
-            return process.keep(inbound);
+            return process.queue_input(inbound);
         }
-        let Inbound { stamp, event } = inbound;
+        let CoreInput { stamp, event } = inbound;
         process.lamport.observe(stamp.lamport);
         self.record_received(at, stamp, &event);
         self.step(at, event);
     }
 
-    fn synced(&mut self, at: NodeIndex, life: u64) {
-        if !self.lives(at, life) {
+    fn on_fsync_complete(&mut self, at: NodeIndex, incarnation: u64) {
+        if !self.is_incarnation_alive(at, incarnation) {
             return;
         }
         self.counts.fsyncs += 1;
         let node = self.node_mut(at);
-        node.disk.sync_ends();
+        node.disk.complete_sync();
         let Some(process) = &mut node.process else { return };
-        let event = Event::Durable { appended: process.synced() };
+        let event = CoreEvent::Durable { appended: process.complete_sync() };
         // The log thread notifies the node after a delay, during which the node may die.
-        let delay_ns = self.disks.below(20_000);
-        self.enter_for(at, delay_ns, Inbound::of_kernel(event));
+        let delay_ns = self.disk_rng.below(20_000);
+        self.schedule_input(at, delay_ns, CoreInput::from_local_event(event));
     }
 
-    fn wake(&mut self, at: NodeIndex, life: u64, due_ns: u64) {
-        let (lives, now_ns) = (self.lives(at, life), self.now_ns);
-        let is_current = |process: &&mut Process<C>| {
-            lives && process.wake.is_some_and(|wake| wake.due_ns == due_ns)
+    fn on_wake_timer(&mut self, at: NodeIndex, incarnation: u64, due_ns: u64) {
+        let (is_alive, now_ns) = (self.is_incarnation_alive(at, incarnation), self.now_ns);
+        let is_current = |process: &&mut SimProcess<C>| {
+            is_alive && process.wake.is_some_and(|wake| wake.due_ns == due_ns)
         };
         let Some(process) = self.node_mut(at).process.as_mut().filter(is_current) else {
             return; // superseded by an earlier wake-up
@@ -351,146 +360,146 @@ impl<C: Core> Cluster<C> {
         }
         process.wake = None;
         if process.core().wake_at_ns().is_some_and(|at_ns| at_ns <= now_ns) {
-            self.step(at, Event::Wake);
+            self.step(at, CoreEvent::Wake);
         } else {
-            self.wake_later(at);
+            self.schedule_wake(at);
         }
     }
 
     /// Steps a node's core, applies its effects in order, then submits the log batch to the disk.
-    fn step(&mut self, at: NodeIndex, event: Event<C::Message>) {
+    fn step(&mut self, at: NodeIndex, event: CoreEvent<C::Message>) {
         self.counts.steps += 1;
         let now_ns = self.now_ns;
         let mut effects = std::mem::take(&mut self.effects);
         let node = self.node_mut(at);
         let Some(process) = &mut node.process else { return };
-        let now = Now { mono_ns: now_ns, wall_ns: (node.wall_clock)(EPOCH_NS + now_ns) };
+        let now = StepTime { mono_ns: now_ns, wall_ns: (node.wall_clock)(EPOCH_NS + now_ns) };
         let stepped = process.step(now, event, &mut effects);
-        let mut ended = stepped.err();
-        if ended.is_some() {
+        let mut exit_reason = stepped.err();
+        if exit_reason.is_some() {
             // A step that panicked has no effects.
             effects.clear();
         }
-        let is_stop = |effect: &Effect<C::Message>| matches!(effect, Effect::Stop { .. });
+        let is_stop = |effect: &CoreEffect<C::Message>| matches!(effect, CoreEffect::Stop { .. });
         if effects.iter().any(is_stop) {
             // A step that stops the node keeps only its trace events.
-            effects.retain(|effect| is_stop(effect) || matches!(effect, Effect::Trace(_)));
+            effects.retain(|effect| is_stop(effect) || matches!(effect, CoreEffect::Trace(_)));
         }
         for effect in effects.drain(..) {
             match effect {
-                Effect::Stop { reason } => ended = Some(reason),
-                effect => self.carry_out(at, effect),
+                CoreEffect::Stop { reason } => exit_reason = Some(reason),
+                effect => self.apply_effect(at, effect),
             }
         }
         self.effects = effects;
-        match ended {
+        match exit_reason {
             None => {
-                self.submit(at);
-                self.wake_later(at);
+                self.submit_to_disk(at);
+                self.schedule_wake(at);
             }
             Some(reason) => {
                 self.kill(at);
-                self.notices.push_back(Notice::Exited { node: at, reason });
+                self.notifications.push_back(SimNotification::Exited { node: at, reason });
             }
         }
     }
 
-    fn carry_out(&mut self, at: NodeIndex, effect: Effect<C::Message>) {
+    fn apply_effect(&mut self, at: NodeIndex, effect: CoreEffect<C::Message>) {
         match effect {
-            Effect::Append { record } => self.process(at).append(&record),
-            Effect::Compact { records } => self.process(at).replace(records),
-            Effect::Stop { .. } => unreachable!("taken out before"),
-            Effect::Send { to, message } => self.send(at, to, message),
-            Effect::Reply { client, outcome } => {
-                self.process(at).lamport.tick();
-                let delay_ns = self.clients.delay_ns(self.world.clients);
-                let life = self.node(at).life;
+            CoreEffect::Append { record } => self.process_mut(at).append(&record),
+            CoreEffect::Compact { records } => self.process_mut(at).replace_log(records),
+            CoreEffect::Stop { .. } => unreachable!("taken out before"),
+            CoreEffect::Send { to, message } => self.send(at, to, message),
+            CoreEffect::Reply { client, outcome } => {
+                self.process_mut(at).lamport.tick();
+                let delay_ns = self.client_rng.delay_ns(self.environment.clients);
+                let incarnation = self.node(at).incarnation;
                 let from = at;
-                let reply = Happening::Reply { from, life, client, outcome };
-                self.enter(delay_ns, reply);
+                let reply = SimEvent::Reply { from, incarnation, client, outcome };
+                self.schedule_after(delay_ns, reply);
             }
-            Effect::Trace(event) => self.record(at, event),
+            CoreEffect::Trace(event) => self.record_event(at, event),
         }
     }
 
     fn send(&mut self, from: NodeIndex, to: NodeIndex, message: C::Message) {
         assert_ne!(from, to, "a node sent a message to itself");
         self.counts.messages += 1;
-        let from_life = self.node(from).life;
-        let lamport = self.process(from).lamport.tick();
+        let from_incarnation = self.node(from).incarnation;
+        let lamport = self.process_mut(from).lamport.tick();
         self.record_sent(from, to, &message, lamport);
-        let letter = Letter { from, from_life, to, lamport, message };
-        let fate = self.network.send(&self.world);
-        if let Some(delay_ns) = fate.second {
-            self.enter(delay_ns, Happening::Letter(letter.clone()));
+        let in_flight = SimPacket { from, from_incarnation, to, lamport, message };
+        let delivery = self.network.sample_delivery(&self.environment);
+        if let Some(delay_ns) = delivery.duplicate {
+            self.schedule_after(delay_ns, SimEvent::Message(in_flight.clone()));
         }
-        if let Some(delay_ns) = fate.first {
-            self.enter(delay_ns, Happening::Letter(letter));
+        if let Some(delay_ns) = delivery.original {
+            self.schedule_after(delay_ns, SimEvent::Message(in_flight));
         }
     }
 
-    fn submit(&mut self, at: NodeIndex) {
-        let life = self.node(at).life;
-        if self.process(at).submit() {
-            let delay_ns = self.disks.delay_ns(self.world.fsync);
-            self.enter(delay_ns, Happening::Synced { at, life });
+    fn submit_to_disk(&mut self, at: NodeIndex) {
+        let incarnation = self.node(at).incarnation;
+        if self.process_mut(at).flush_pending() {
+            let delay_ns = self.disk_rng.delay_ns(self.environment.fsync);
+            self.schedule_after(delay_ns, SimEvent::Synced { at, incarnation });
         }
     }
 
     /// Schedules the node's next wake-up unless an earlier one is pending. A spurious wake-up is
     /// cheaper than rescheduling on every step.
-    fn wake_later(&mut self, at: NodeIndex) {
+    fn schedule_wake(&mut self, at: NodeIndex) {
         let node = self.node_mut(at);
-        let life = node.life;
+        let incarnation = node.incarnation;
         let Some(process) = &node.process else { return };
-        let Some(wanted_ns) = process.core().wake_at_ns() else { return };
-        if process.wake.is_some_and(|wake| wake.wanted_ns <= wanted_ns) {
+        let Some(requested_ns) = process.core().wake_at_ns() else { return };
+        if process.wake.is_some_and(|wake| wake.requested_ns <= requested_ns) {
             return;
         }
-        let late_ns = 1 + self.timers.below(self.world.timer_late_ns_max);
-        let due_ns = wanted_ns.max(self.now_ns) + late_ns;
-        self.process(at).wake = Some(EnteredWake { wanted_ns, due_ns });
-        self.agenda.enter(due_ns, Happening::Wake { at, life, due_ns });
+        let late_ns = 1 + self.timer_rng.below(self.environment.timer_late_ns_max);
+        let due_ns = requested_ns.max(self.now_ns) + late_ns;
+        self.process_mut(at).wake = Some(ScheduledWake { requested_ns, due_ns });
+        self.queue.schedule(due_ns, SimEvent::Wake { at, incarnation, due_ns });
     }
 
     /// Schedules `LinkUp` on both nodes, if both are up and neither direction is cut.
-    fn link_up(&mut self, one: NodeIndex, other: NodeIndex) {
+    fn connect_nodes(&mut self, one: NodeIndex, other: NodeIndex) {
         let is_open = !self.network.is_cut(one, other) && !self.network.is_cut(other, one);
         if !is_open || !self.is_up(one) || !self.is_up(other) {
             return;
         }
         for (at, peer) in [(one, other), (other, one)] {
-            let delay_ns = self.network.delay_ns(&self.world);
-            let event = Event::LinkUp { peer };
-            self.enter_for(at, delay_ns, Inbound::of_kernel(event));
+            let delay_ns = self.network.sample_delay_ns(&self.environment);
+            let event = CoreEvent::LinkUp { peer };
+            self.schedule_input(at, delay_ns, CoreInput::from_local_event(event));
         }
     }
 
-    fn enter(&mut self, delay_ns: u64, happening: Happening<C::Message>) {
-        self.agenda.enter(self.now_ns + delay_ns, happening);
+    fn schedule_after(&mut self, delay_ns: u64, event: SimEvent<C::Message>) {
+        self.queue.schedule(self.now_ns + delay_ns, event);
     }
 
     /// Schedules an input for the current incarnation of a node.
-    fn enter_for(&mut self, at: NodeIndex, delay_ns: u64, inbound: Inbound<C::Message>) {
-        let life = self.node(at).life;
-        self.enter(delay_ns, Happening::Inbound { at, life, inbound });
+    fn schedule_input(&mut self, at: NodeIndex, delay_ns: u64, inbound: CoreInput<C::Message>) {
+        let incarnation = self.node(at).incarnation;
+        self.schedule_after(delay_ns, SimEvent::Inbound { at, incarnation, inbound });
     }
 
-    fn lives(&self, at: NodeIndex, life: u64) -> bool {
+    fn is_incarnation_alive(&self, at: NodeIndex, incarnation: u64) -> bool {
         let node = self.node(at);
-        node.process.is_some() && node.life == life
+        node.process.is_some() && node.incarnation == incarnation
     }
 
-    fn node(&self, at: NodeIndex) -> &Node<C> {
+    fn node(&self, at: NodeIndex) -> &SimNode<C> {
         &self.nodes[usize::from(at.0)]
     }
 
-    fn node_mut(&mut self, at: NodeIndex) -> &mut Node<C> {
+    fn node_mut(&mut self, at: NodeIndex) -> &mut SimNode<C> {
         &mut self.nodes[usize::from(at.0)]
     }
 
     /// Returns the process of a node, which must be up.
-    fn process(&mut self, at: NodeIndex) -> &mut Process<C> {
+    fn process_mut(&mut self, at: NodeIndex) -> &mut SimProcess<C> {
         self.node_mut(at).process.as_mut().expect("only a running process has effects")
     }
 }

@@ -1,84 +1,84 @@
 //! Simulates a disk in memory. It holds the log's real bytes and loses an arbitrary part of the
 //! unsynced ones in a crash.
 //!
-//! An fsync takes time, so it has two halves: [`Storage::sync`] starts it, and the simulator
-//! completes it with [`SimDisk::sync_ends`]. A crash in between keeps none, all or some sectors of
+//! An fsync takes time, so it has two halves: [`WalStorage::sync`] starts it, and the simulator
+//! completes it with [`SimDisk::complete_sync`]. A crash in between keeps none, all or some sectors of
 //! the unsynced tail (Pillai et al., OSDI 2014, §3: appends are neither atomic nor ordered within a
 //! file).
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::chance::Chance;
-use crate::wal::Storage;
+use super::rng::SimRng;
+use crate::wal::WalStorage;
 
 /// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Debug, Default)]
-struct Platter {
+struct SimDiskState {
     bytes: Vec<u8>,
     /// Length of the prefix that survives a crash, unless the crash undoes a replacement of the
     /// file.
-    durable: usize,
+    durable_len: usize,
     /// The file's previous content, kept until its replacement is durable.
-    before: Option<Vec<u8>>,
+    replaced_content: Option<Vec<u8>>,
 }
 
 /// A handle to one node's simulated disk. Clones share the disk, which outlives the node's
 /// processes.
 #[derive(Clone, Debug, Default)]
 pub struct SimDisk {
-    // The mutex is never contended; it exists only because `Storage` requires `Send`.
-    platter: Arc<Mutex<Platter>>,
+    // The mutex is never contended; it exists only because `WalStorage` requires `Send`.
+    state: Arc<Mutex<SimDiskState>>,
 }
 
 impl SimDisk {
-    fn platter(&self) -> MutexGuard<'_, Platter> {
-        self.platter.lock().expect("no holder of this lock panics")
+    fn lock_state(&self) -> MutexGuard<'_, SimDiskState> {
+        self.state.lock().expect("no holder of this lock panics")
     }
 
     /// Completes the pending fsync, making all written bytes durable.
-    pub fn sync_ends(&self) {
-        let mut platter = self.platter();
-        platter.durable = platter.bytes.len();
-        platter.before = None;
+    pub fn complete_sync(&self) {
+        let mut state = self.lock_state();
+        state.durable_len = state.bytes.len();
+        state.replaced_content = None;
     }
 
     /// Returns the number of bytes that are written but not yet durable.
     pub fn unsynced(&self) -> usize {
-        let platter = self.platter();
-        platter.bytes.len() - platter.durable
+        let state = self.lock_state();
+        state.bytes.len() - state.durable_len
     }
 
     /// Simulates a crash. A pending file replacement is undone half of the time. With equal
     /// probability, the unsynced tail is then dropped, kept, or truncated at a random offset with
     /// random sectors zeroed.
-    pub fn crash(&self, chance: &mut Chance) {
-        let mut platter = self.platter();
-        if let Some(before) = platter.before.take()
-            && chance.happens(500)
+    pub fn crash(&self, rng: &mut SimRng) {
+        let mut state = self.lock_state();
+        if let Some(before) = state.replaced_content.take()
+            && rng.bool_per_mille(500)
         {
-            platter.durable = before.len();
-            platter.bytes = before;
+            state.durable_len = before.len();
+            state.bytes = before;
         }
-        let (durable, written) = (platter.durable, platter.bytes.len());
+        let (durable, written) = (state.durable_len, state.bytes.len());
         if durable == written {
             return;
         }
-        match chance.below(3) {
-            0 => platter.bytes.truncate(durable),
+        match rng.below(3) {
+            0 => state.bytes.truncate(durable),
             1 => {}
             _ => {
                 let kept = durable
-                    + usize::try_from(chance.below((written - durable) as u64 + 1))
+                    + usize::try_from(rng.below((written - durable) as u64 + 1))
                         .expect("no more than is in memory");
-                platter.bytes.truncate(kept);
+                state.bytes.truncate(kept);
                 let mut begin = durable;
                 while begin < kept {
                     let end = ((begin / SECTOR_BYTES + 1) * SECTOR_BYTES).min(kept);
-                    if chance.happens(300) {
-                        platter.bytes[begin..end].fill(0);
+                    if rng.bool_per_mille(300) {
+                        state.bytes[begin..end].fill(0);
                     }
                     begin = end;
                 }
@@ -87,21 +87,21 @@ impl SimDisk {
     }
 }
 
-impl Storage for SimDisk {
+impl WalStorage for SimDisk {
     fn length(&self) -> io::Result<u64> {
-        Ok(self.platter().bytes.len() as u64)
+        Ok(self.lock_state().bytes.len() as u64)
     }
 
     fn settle(&mut self) -> io::Result<()> {
-        self.sync_ends();
+        self.complete_sync();
         Ok(())
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        let platter = self.platter();
+        let state = self.lock_state();
         let rest = usize::try_from(offset)
             .ok()
-            .and_then(|offset| platter.bytes.get(offset..))
+            .and_then(|offset| state.bytes.get(offset..))
             .unwrap_or_default();
         let count = rest.len().min(into.len());
         into[..count].copy_from_slice(&rest[..count]);
@@ -109,7 +109,7 @@ impl Storage for SimDisk {
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.platter().bytes.extend_from_slice(bytes);
+        self.lock_state().bytes.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -118,20 +118,20 @@ impl Storage for SimDisk {
     }
 
     fn cut(&mut self, length: u64) -> io::Result<()> {
-        let mut platter = self.platter();
+        let mut state = self.lock_state();
         let length = usize::try_from(length).map_err(io::Error::other)?;
-        platter.bytes.truncate(length);
-        platter.durable = platter.bytes.len();
+        state.bytes.truncate(length);
+        state.durable_len = state.bytes.len();
         Ok(())
     }
 
-    /// Starts the replacement: until [`SimDisk::sync_ends`], a crash may restore the old content.
+    /// Starts the replacement: until [`SimDisk::complete_sync`], a crash may restore the old content.
     /// The log is never replaced during an fsync, so all of the old content is durable.
     fn replace(&mut self, content: &[u8]) -> io::Result<()> {
-        let mut platter = self.platter();
-        let before = std::mem::replace(&mut platter.bytes, content.to_vec());
-        platter.durable = platter.bytes.len();
-        platter.before = Some(before);
+        let mut state = self.lock_state();
+        let before = std::mem::replace(&mut state.bytes, content.to_vec());
+        state.durable_len = state.bytes.len();
+        state.replaced_content = Some(before);
         Ok(())
     }
 }
@@ -141,16 +141,16 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::wal::{Batch, Wal};
+    use crate::wal::{Wal, WalBatch};
 
     /// Writes these records as one batch without completing the fsync.
     fn commit(wal: &mut Wal<SimDisk>, records: &[&str]) {
-        let mut batch = Batch::default();
+        let mut batch = WalBatch::default();
         records.iter().for_each(|record| batch.push(record.as_bytes()));
         wal.commit(&mut batch).unwrap();
     }
 
-    fn records(disk: &SimDisk) -> Vec<String> {
+    fn recover_records(disk: &SimDisk) -> Vec<String> {
         let mut found = Vec::new();
         let mut load = |record: &[u8]| {
             found.push(String::from_utf8(record.to_vec()).unwrap());
@@ -168,11 +168,11 @@ mod tests {
             let (mut wal, _) =
                 Wal::recover(disk.clone(), Path::new("sim"), &mut |_| Ok(())).unwrap();
             commit(&mut wal, &["a", "b"]);
-            disk.sync_ends();
+            disk.complete_sync();
             let long = "x".repeat(2000);
             commit(&mut wal, &["c", &long]);
-            disk.crash(&mut Chance::new(seed, "sim.disk"));
-            match records(&disk).len() {
+            disk.crash(&mut SimRng::new(seed, "sim.disk"));
+            match recover_records(&disk).len() {
                 2 => lost += 1,
                 4 => {}
                 other => panic!("seed {seed}: {other} records"),
@@ -189,34 +189,34 @@ mod tests {
             let (mut wal, _) =
                 Wal::recover(disk.clone(), Path::new("sim"), &mut |_| Ok(())).unwrap();
             commit(&mut wal, &["a", "b"]);
-            disk.sync_ends();
+            disk.complete_sync();
             wal.replace(&[b"snapshot".to_vec()]).unwrap();
             commit(&mut wal, &["c"]);
-            disk.crash(&mut Chance::new(seed, "sim.disk"));
-            let found = records(&disk);
+            disk.crash(&mut SimRng::new(seed, "sim.disk"));
+            let found = recover_records(&disk);
             assert!(
                 found == ["a", "b"] || found == ["snapshot"] || found == ["snapshot", "c"],
                 "{found:?}"
             );
             n_new += usize::from(found[0] == "snapshot");
             wal.replace(&[b"later".to_vec()]).unwrap();
-            disk.sync_ends();
-            disk.crash(&mut Chance::new(seed, "sim.disk"));
-            assert_eq!(records(&disk), ["later"]);
+            disk.complete_sync();
+            disk.crash(&mut SimRng::new(seed, "sim.disk"));
+            assert_eq!(recover_records(&disk), ["later"]);
         }
         assert!((20..80).contains(&n_new), "{n_new} of 100 kept the new one");
     }
 
     #[test]
-    fn what_a_restarted_node_has_read_is_durable() {
+    fn recovered_records_are_durable() {
         let disk = SimDisk::default();
         let (mut wal, _) = Wal::recover(disk.clone(), Path::new("sim"), &mut |_| Ok(())).unwrap();
         commit(&mut wal, &["a"]);
         assert!(disk.unsynced() > 0);
-        assert_eq!(records(&disk), ["a"]);
+        assert_eq!(recover_records(&disk), ["a"]);
         for seed in 0..50 {
-            disk.crash(&mut Chance::new(seed, "sim.disk"));
-            assert_eq!(records(&disk), ["a"]);
+            disk.crash(&mut SimRng::new(seed, "sim.disk"));
+            assert_eq!(recover_records(&disk), ["a"]);
         }
     }
 }

@@ -13,17 +13,17 @@ thread_local! {
     /// Whether this thread is currently running a core's code.
     static IS_CORE: Cell<bool> = const { Cell::new(false) };
     /// Source location of the latest panic in a core on this thread.
-    static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
+    static PANIC_LOCATION: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Wraps the panic hook. Later calls do nothing.
-pub(super) fn watch() {
-    static WATCHED: Once = Once::new();
-    WATCHED.call_once(|| {
+pub(super) fn install_hook() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
         let hook = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
             if IS_CORE.get() {
-                PLACE.replace(panic.location().map(ToString::to_string));
+                PANIC_LOCATION.replace(panic.location().map(ToString::to_string));
             } else {
                 hook(panic);
             }
@@ -35,14 +35,14 @@ pub(super) fn watch() {
 ///
 /// # Errors
 /// Returns the text that a real process would print: the location, then the message on a new line.
-pub(super) fn caught<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(super) fn catch_core_panic<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     IS_CORE.set(true);
-    let done = catch_unwind(AssertUnwindSafe(run));
+    let result = catch_unwind(AssertUnwindSafe(run));
     IS_CORE.set(false);
-    done.map_err(|panic| {
+    result.map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        let place = PLACE.take().unwrap_or_else(|| "an unknown location".into());
-        format!("panicked at {place}:\n{}", text.unwrap_or("without a message"))
+        let location = PANIC_LOCATION.take().unwrap_or_else(|| "an unknown location".into());
+        format!("panicked at {location}:\n{}", text.unwrap_or("without a message"))
     })
 }

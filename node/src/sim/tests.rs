@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{Cluster, Notice, World};
-use crate::core::{ClientRef, Core, CoreHealth, Effect, Event, Now};
-use crate::members::{Members, NodeIndex};
-use crate::message::{Outcome, RequestBody, RequestHeader};
-use crate::trace::TraceEvent;
+use super::{SimCluster, SimEnvironment, SimNotification};
+use crate::core::{ClientRef, CoreEffect, CoreEvent, CoreHealth, StepTime, StoreCore};
+use crate::members::{MemberTable, NodeIndex};
+use crate::message::{ReplyBody, RequestBody, RequestFrameHeader};
+use crate::trace::NodeTraceEvent;
 
 const MS: u64 = 1_000_000;
 const N1: NodeIndex = NodeIndex(0);
@@ -15,22 +15,22 @@ const N2: NodeIndex = NodeIndex(1);
 /// A minimal core that logs each put, notifies its peers at once, replies when the put is durable,
 /// and records the events it receives.
 #[derive(Default)]
-struct Notebook {
+struct RecordingCore {
     me: u16,
     /// Values recovered from the log.
-    found: Vec<String>,
+    recovered: Vec<String>,
     /// Values appended in this incarnation, in order.
     appended: Vec<String>,
     waiting: Vec<ClientRef>,
-    answered: usize,
+    n_answered: usize,
     /// Senders of the received messages, in order.
-    heard: Vec<NodeIndex>,
+    senders: Vec<NodeIndex>,
     links: Vec<NodeIndex>,
     wake_at_ns: Option<u64>,
     woken_ns: Vec<u64>,
 }
 
-impl Core for Notebook {
+impl StoreCore for RecordingCore {
     type Message = u32;
 
     fn load(&mut self, record: &[u8]) -> Result<(), String> {
@@ -38,41 +38,41 @@ impl Core for Notebook {
         if value == "unreadable" {
             return Err("this record is of nobody".to_owned());
         }
-        self.found.push(value);
+        self.recovered.push(value);
         Ok(())
     }
 
-    fn step(&mut self, now: Now, event: Event<u32>, effects: &mut Vec<Effect<u32>>) {
+    fn step(&mut self, now: StepTime, event: CoreEvent<u32>, effects: &mut Vec<CoreEffect<u32>>) {
         match event {
-            Event::Request { client, body: RequestBody::Put { key, value }, .. } => {
+            CoreEvent::Request { client, body: RequestBody::Put { key, value }, .. } => {
                 assert_ne!(key.as_ref(), "panic", "told to");
-                effects.push(Effect::Append { record: value.as_bytes().to_vec() });
+                effects.push(CoreEffect::Append { record: value.as_bytes().to_vec() });
                 self.appended.push(value.to_string());
                 self.waiting.push(client);
                 let peers = (0..3).filter(|peer| *peer != self.me).map(NodeIndex);
-                effects.extend(peers.map(|to| Effect::Send { to, message: 1 }));
-                effects.push(Effect::Trace(TraceEvent::Get {
+                effects.extend(peers.map(|to| CoreEffect::Send { to, message: 1 }));
+                effects.push(CoreEffect::Trace(NodeTraceEvent::Get {
                     op: format!("{}", now.wall_ns).into(),
                     key,
                     replies: Vec::new(),
                 }));
             }
-            Event::Durable { appended } => {
+            CoreEvent::Durable { appended } => {
                 let appended = usize::try_from(appended).unwrap();
-                for client in self.waiting[self.answered..appended].iter().copied() {
-                    let outcome = Outcome::Replicas { nodes: Vec::new() };
-                    effects.push(Effect::Reply { client, outcome });
+                for client in self.waiting[self.n_answered..appended].iter().copied() {
+                    let outcome = ReplyBody::Replicas { nodes: Vec::new() };
+                    effects.push(CoreEffect::Reply { client, outcome });
                 }
-                self.answered = appended;
+                self.n_answered = appended;
             }
-            Event::Message { from, .. } => self.heard.push(from),
-            Event::LinkUp { peer } => self.links.push(peer),
-            Event::Wake => {
+            CoreEvent::Message { from, .. } => self.senders.push(from),
+            CoreEvent::LinkUp { peer } => self.links.push(peer),
+            CoreEvent::Wake => {
                 self.woken_ns.push(now.mono_ns);
                 self.wake_at_ns = None;
             }
-            Event::Start { .. } => self.wake_at_ns = Some(now.mono_ns + 50 * MS),
-            Event::Request { .. } => {}
+            CoreEvent::Start { .. } => self.wake_at_ns = Some(now.mono_ns + 50 * MS),
+            CoreEvent::Request { .. } => {}
         }
     }
 
@@ -85,33 +85,35 @@ impl Core for Notebook {
     }
 }
 
-fn lossless() -> World {
-    World { lost_per_mille: 0, doubled_per_mille: 0, ..World::default() }
+fn lossless_environment() -> SimEnvironment {
+    SimEnvironment { lost_per_mille: 0, doubled_per_mille: 0, ..SimEnvironment::default() }
 }
 
 /// Returns a cluster of three started and connected nodes.
-fn cluster(world: World, seed: u64) -> Cluster<Notebook> {
-    let members = Members::new(["n1", "n2", "n3"]).unwrap();
-    let mut cluster =
-        Cluster::new(&members, world, seed, |at, _| Notebook { me: at.0, ..Notebook::default() });
+fn start_cluster(environment: SimEnvironment, seed: u64) -> SimCluster<RecordingCore> {
+    let members = MemberTable::new(["n1", "n2", "n3"]).unwrap();
+    let mut cluster = SimCluster::new(&members, environment, seed, |at, _| RecordingCore {
+        me: at.0,
+        ..RecordingCore::default()
+    });
     cluster.nodes().for_each(|at| cluster.start(at));
-    let told = run_for(&mut cluster, 100 * MS);
-    assert!(told.is_empty(), "{told:?}");
+    let notifications = run_for(&mut cluster, 100 * MS);
+    assert!(notifications.is_empty(), "{notifications:?}");
     cluster
 }
 
 /// Advances virtual time by `span_ns` and returns the notifications from that period.
-fn run_for(cluster: &mut Cluster<Notebook>, span_ns: u64) -> Vec<Notice> {
+fn run_for(cluster: &mut SimCluster<RecordingCore>, span_ns: u64) -> Vec<SimNotification> {
     cluster.call_at(cluster.now_ns() + span_ns, u64::MAX);
     std::iter::from_fn(|| match cluster.next_notice() {
-        Some(Notice::Timer(u64::MAX)) => None,
-        told => told,
+        Some(SimNotification::Timer(u64::MAX)) => None,
+        notifications => notifications,
     })
     .collect()
 }
 
 fn put(
-    cluster: &mut Cluster<Notebook>,
+    cluster: &mut SimCluster<RecordingCore>,
     at: NodeIndex,
     request: u64,
     key: &str,
@@ -119,17 +121,17 @@ fn put(
 ) -> bool {
     let client = ClientRef { connection: 1, request };
     let body = RequestBody::Put { key: key.into(), value: value.into() };
-    cluster.request(at, client, RequestHeader::default(), body)
+    cluster.request(at, client, RequestFrameHeader::default(), body)
 }
 
-fn replies(told: &[Notice]) -> usize {
-    told.iter().filter(|notice| matches!(notice, Notice::Reply { .. })).count()
+fn count_replies(notifications: &[SimNotification]) -> usize {
+    notifications.iter().filter(|notice| matches!(notice, SimNotification::Reply { .. })).count()
 }
 
 #[test]
-fn the_same_seed_does_the_same_and_another_something_else() {
+fn the_digest_is_determined_by_the_seed() {
     let digest = |seed| {
-        let mut cluster = cluster(World::default(), seed);
+        let mut cluster = start_cluster(SimEnvironment::default(), seed);
         (0..50).for_each(|request| assert!(put(&mut cluster, N1, request, "k", "v")));
         run_for(&mut cluster, 1_000 * MS);
         cluster.digest().value()
@@ -142,16 +144,16 @@ fn the_same_seed_does_the_same_and_another_something_else() {
 fn a_crash_keeps_all_that_was_acknowledged_and_some_prefix_of_the_rest() {
     let (mut n_lost, mut n_kept) = (0, 0);
     for seed in 0..400 {
-        let mut cluster = cluster(lossless(), seed);
+        let mut cluster = start_cluster(lossless_environment(), seed);
         let mut n_acknowledged = 0;
         for request in 0..20 {
             put(&mut cluster, N1, request, "k", &format!("value {request}"));
-            n_acknowledged += replies(&run_for(&mut cluster, 200_000));
+            n_acknowledged += count_replies(&run_for(&mut cluster, 200_000));
         }
         let appended = cluster.core(N1).unwrap().appended.clone();
         cluster.kill(N1);
         cluster.start(N1);
-        let found = &cluster.core(N1).unwrap().found;
+        let found = &cluster.core(N1).unwrap().recovered;
         assert!(found.len() >= n_acknowledged, "seed {seed}: an acknowledged record is lost");
         assert_eq!(found[..], appended[..found.len()], "seed {seed}: no prefix");
         n_lost += usize::from(found.len() < appended.len());
@@ -164,35 +166,44 @@ fn a_crash_keeps_all_that_was_acknowledged_and_some_prefix_of_the_rest() {
 }
 
 #[test]
-fn a_restart_is_a_new_life_that_answers_nothing_of_the_last() {
-    let mut cluster = cluster(lossless(), 1);
+fn a_new_incarnation_does_not_answer_requests_to_the_previous_one() {
+    let mut cluster = start_cluster(lossless_environment(), 1);
     assert!(put(&mut cluster, N1, 1, "k", "a"));
     cluster.kill(N1);
     assert!(!put(&mut cluster, N1, 2, "k", "b"), "nobody listens");
     cluster.start(N1);
     assert_eq!(cluster.incarnation(N1), 2);
-    assert_eq!(replies(&run_for(&mut cluster, 100 * MS)), 0, "the request was for the first life");
+    assert_eq!(
+        count_replies(&run_for(&mut cluster, 100 * MS)),
+        0,
+        "the request was for the first life"
+    );
     assert!(put(&mut cluster, N1, 3, "k", "c"));
-    assert_eq!(replies(&run_for(&mut cluster, 100 * MS)), 1);
+    assert_eq!(count_replies(&run_for(&mut cluster, 100 * MS)), 1);
 }
 
 #[test]
-fn a_paused_node_does_nothing_until_it_goes_on_and_takes_what_waited() {
-    let mut cluster = cluster(lossless(), 1);
+fn a_paused_node_handles_its_queued_inputs_when_resumed() {
+    let mut cluster = start_cluster(lossless_environment(), 1);
     cluster.pause(N2);
     (0..10).for_each(|request| assert!(put(&mut cluster, N1, request, "k", "v")));
     assert!(put(&mut cluster, N2, 99, "k", "v"), "the kernel takes the connection");
-    assert_eq!(replies(&run_for(&mut cluster, 500 * MS)), 10, "its peers go on");
-    assert!(cluster.is_paused(N2) && cluster.core(N2).unwrap().heard.is_empty());
+    assert_eq!(count_replies(&run_for(&mut cluster, 500 * MS)), 10, "its peers go on");
+    assert!(cluster.is_paused(N2) && cluster.core(N2).unwrap().senders.is_empty());
     cluster.resume(N2);
-    assert_eq!(cluster.core(N2).unwrap().heard.len(), 10);
-    assert_eq!(replies(&run_for(&mut cluster, 100 * MS)), 1, "the request that waited is answered");
+    assert_eq!(cluster.core(N2).unwrap().senders.len(), 10);
+    assert_eq!(
+        count_replies(&run_for(&mut cluster, 100 * MS)),
+        1,
+        "the request that waited is answered"
+    );
 }
 
 #[test]
-fn a_timer_of_a_paused_node_is_found_late_and_once() {
-    let members = Members::new(["n1", "n2", "n3"]).unwrap();
-    let mut cluster = Cluster::new(&members, lossless(), 1, |_, _| Notebook::default());
+fn the_timer_of_a_paused_node_fires_once_after_it_resumes() {
+    let members = MemberTable::new(["n1", "n2", "n3"]).unwrap();
+    let mut cluster =
+        SimCluster::new(&members, lossless_environment(), 1, |_, _| RecordingCore::default());
     cluster.start(N1);
     cluster.pause(N1);
     run_for(&mut cluster, 200 * MS);
@@ -205,28 +216,28 @@ fn a_timer_of_a_paused_node_is_found_late_and_once() {
 }
 
 #[test]
-fn what_the_disk_synced_under_a_pause_is_durable() {
-    let mut cluster = cluster(lossless(), 1);
+fn an_fsync_completes_while_the_node_is_paused() {
+    let mut cluster = start_cluster(lossless_environment(), 1);
     put(&mut cluster, N1, 1, "k", "v");
     run_for(&mut cluster, MS / 4);
     cluster.pause(N1);
-    assert_eq!(replies(&run_for(&mut cluster, 100 * MS)), 0);
+    assert_eq!(count_replies(&run_for(&mut cluster, 100 * MS)), 0);
     assert_eq!(cluster.disk(N1).unsynced(), 0);
     cluster.kill(N1);
     cluster.start(N1);
-    assert_eq!(cluster.core(N1).unwrap().found, ["v"]);
+    assert_eq!(cluster.core(N1).unwrap().recovered, ["v"]);
 }
 
 #[test]
-fn a_one_way_cut_silences_one_direction_and_its_heal_is_told_to_both() {
-    let mut cluster = cluster(lossless(), 1);
+fn a_one_way_cut_blocks_one_direction_and_healing_notifies_both_ends() {
+    let mut cluster = start_cluster(lossless_environment(), 1);
     cluster.set_cuts(&BTreeSet::from([(N1, N2)]));
     put(&mut cluster, N1, 1, "k", "v");
     put(&mut cluster, N2, 2, "k", "v");
     run_for(&mut cluster, 100 * MS);
-    let heard = |cluster: &Cluster<Notebook>, at| cluster.core(at).unwrap().heard.clone();
+    let heard = |cluster: &SimCluster<RecordingCore>, at| cluster.core(at).unwrap().senders.clone();
     assert!(heard(&cluster, N2).is_empty() && heard(&cluster, N1) == [N2]);
-    let links = |cluster: &Cluster<Notebook>, at| cluster.core(at).unwrap().links.len();
+    let links = |cluster: &SimCluster<RecordingCore>, at| cluster.core(at).unwrap().links.len();
     let before = (links(&cluster, N1), links(&cluster, N2));
     cluster.set_cuts(&BTreeSet::new());
     run_for(&mut cluster, 100 * MS);
@@ -235,36 +246,36 @@ fn a_one_way_cut_silences_one_direction_and_its_heal_is_told_to_both() {
 
 #[test]
 fn a_core_that_panics_is_a_node_that_exits() {
-    let mut cluster = cluster(lossless(), 1);
+    let mut cluster = start_cluster(lossless_environment(), 1);
     put(&mut cluster, N1, 1, "panic", "v");
-    let told = run_for(&mut cluster, 100 * MS);
+    let notifications = run_for(&mut cluster, 100 * MS);
     assert!(
-        matches!(&told[..], [Notice::Exited { node: N1, reason }] if reason.contains("told to")
+        matches!(&notifications[..], [SimNotification::Exited { node: N1, reason }] if reason.contains("told to")
             && reason.starts_with("panicked at node/src/sim/tests.rs:")),
-        "{told:?}"
+        "{notifications:?}"
     );
     assert!(!cluster.is_up(N1) && cluster.is_up(N2));
 }
 
 #[test]
 fn a_log_that_the_core_refuses_keeps_the_node_down() {
-    let mut cluster = cluster(lossless(), 1);
+    let mut cluster = start_cluster(lossless_environment(), 1);
     put(&mut cluster, N1, 1, "k", "unreadable");
     run_for(&mut cluster, 100 * MS);
     cluster.kill(N1);
     cluster.start(N1);
-    let told = run_for(&mut cluster, MS);
+    let notifications = run_for(&mut cluster, MS);
     assert!(
-        matches!(&told[..], [Notice::Exited { node: N1, reason }] if reason.contains("of nobody")),
-        "{told:?}"
+        matches!(&notifications[..], [SimNotification::Exited { node: N1, reason }] if reason.contains("of nobody")),
+        "{notifications:?}"
     );
     assert!(!cluster.is_up(N1));
 }
 
 #[test]
 fn traces_are_printed_as_real_nodes_print_them_with_skewed_wall_clocks() {
-    let world = World { wall_skew_ns: vec![0, 5_000], ..lossless() };
-    let mut cluster = cluster(world, 1);
+    let environment = SimEnvironment { wall_skew_ns: vec![0, 5_000], ..lossless_environment() };
+    let mut cluster = start_cluster(environment, 1);
     put(&mut cluster, N2, 1, "k", "v");
     run_for(&mut cluster, 10 * MS);
     let mut lines = Vec::new();

@@ -3,12 +3,12 @@
 
 use std::io;
 
-use crate::members::Text;
-use crate::trace::{TraceEvent, Tracer};
+use crate::members::SharedStr;
+use crate::trace::{NodeTraceEvent, TraceLineWriter};
 
 /// A trace event with the fields common to all trace lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TraceEntry {
+pub struct SimTraceEntry {
     /// The node's incarnation, from 1.
     pub incarnation: u64,
     /// Sequence number within the incarnation, from 0.
@@ -18,35 +18,35 @@ pub struct TraceEntry {
     /// The node's Lamport timestamp.
     pub lamport: u64,
     /// The traced event.
-    pub event: TraceEvent,
+    pub event: NodeTraceEvent,
 }
 
 /// The trace of one simulated node across all its incarnations.
 #[derive(Clone, Debug)]
-pub struct TraceLog {
-    node: Text,
-    entries: Vec<TraceEntry>,
+pub struct SimTraceLog {
+    node: SharedStr,
+    entries: Vec<SimTraceEntry>,
 }
 
 /// Preallocated entries, enough for a few seconds of tracing. This avoids copying as the log grows.
-const ROOM: usize = 1 << 14;
+const INITIAL_CAPACITY: usize = 1 << 14;
 
-impl TraceLog {
-    pub(super) fn new(node: Text) -> TraceLog {
-        TraceLog { node, entries: Vec::with_capacity(ROOM) }
+impl SimTraceLog {
+    pub(super) fn new(node: SharedStr) -> SimTraceLog {
+        SimTraceLog { node, entries: Vec::with_capacity(INITIAL_CAPACITY) }
     }
 
-    pub(super) fn push(&mut self, entry: TraceEntry) {
+    pub(super) fn push(&mut self, entry: SimTraceEntry) {
         self.entries.push(entry);
     }
 
     /// Returns the name of the traced node.
-    pub fn node(&self) -> &Text {
+    pub fn node(&self) -> &SharedStr {
         &self.node
     }
 
     /// Returns all entries, oldest first.
-    pub fn entries(&self) -> &[TraceEntry] {
+    pub fn entries(&self) -> &[SimTraceEntry] {
         &self.entries
     }
 
@@ -55,9 +55,10 @@ impl TraceLog {
     /// # Errors
     /// Fails if `out` cannot be written.
     pub fn write_lines(&self, out: &mut impl io::Write) -> io::Result<()> {
-        for life in self.entries.chunk_by(|one, next| one.incarnation == next.incarnation) {
-            let mut tracer = Tracer::new(self.node.clone(), life[0].incarnation, &mut *out);
-            for entry in life {
+        for entries in self.entries.chunk_by(|one, next| one.incarnation == next.incarnation) {
+            let mut tracer =
+                TraceLineWriter::new(self.node.clone(), entries[0].incarnation, &mut *out);
+            for entry in entries {
                 tracer.record(entry.mono_ns, entry.lamport, &entry.event);
             }
             tracer.flush()?;

@@ -6,10 +6,10 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::members::Text;
+use crate::members::SharedStr;
 
 /// The index and term of a log entry.
-pub type Place = (u64, u64);
+pub type LogPosition = (u64, u64);
 
 /// A 64-bit hash, printed as 16 hex digits: numbers above 2^53 are not exact for every JSON reader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -19,8 +19,9 @@ impl Serialize for Hash64 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut text = [b'0'; 16];
-        for (place, digit) in text.iter_mut().enumerate() {
-            *digit = DIGITS[usize::try_from(self.0 >> (60 - 4 * place) & 15).expect("four bits")];
+        for (position, digit) in text.iter_mut().enumerate() {
+            *digit =
+                DIGITS[usize::try_from(self.0 >> (60 - 4 * position) & 15).expect("four bits")];
         }
         serializer.serialize_str(std::str::from_utf8(&text).expect("hex digits are text"))
     }
@@ -28,10 +29,10 @@ impl Serialize for Hash64 {
 
 /// The client that submitted a command, to the extent that the request identified it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
-pub struct Origin {
+pub struct CommandOrigin {
     /// The client's name.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub client: Option<Text>,
+    pub client: Option<SharedStr>,
     /// The client's sequence number for the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
@@ -43,20 +44,20 @@ pub struct Origin {
 /// An event in the trace of a Raft node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum RaftEvent {
+pub enum RaftNodeEvent {
     /// The node starts serving from its recovered state. Its log follows immediately, as `append`
     /// events and one `fsync`.
     RaftStart {
         /// This node's member ID.
-        member: Text,
+        member: SharedStr,
         /// The durable term.
         term: u64,
         /// The durable vote of that term.
-        vote: Option<Text>,
+        vote: Option<SharedStr>,
         /// The last compacted entry.
-        base: Place,
+        base: LogPosition,
         /// The last entry of the log.
-        last: Place,
+        last: LogPosition,
         /// The commit index, which at startup is the snapshot's index.
         commit: u64,
         /// The applied index, which at startup is the snapshot's index.
@@ -64,13 +65,13 @@ pub enum RaftEvent {
         /// Hash of the state machine.
         state_hash: Hash64,
         /// All members of the configuration.
-        members: Vec<Text>,
+        members: Vec<SharedStr>,
         /// The voting members.
-        voters: Vec<Text>,
+        voters: Vec<SharedStr>,
         /// The previous voters, in a joint configuration.
-        voters_old: Option<Vec<Text>>,
+        voters_old: Option<Vec<SharedStr>>,
         /// The non-voting members.
-        learners: Vec<Text>,
+        learners: Vec<SharedStr>,
         /// How reads are served: `read-index`, `lease` or `local`.
         reads: &'static str,
         /// Whether retried commands of a session take effect once.
@@ -89,7 +90,7 @@ pub enum RaftEvent {
         /// The persisted term.
         term: u64,
         /// The member voted for in that term, if any.
-        vote: Option<Text>,
+        vote: Option<SharedStr>,
     },
     /// The node changed its role.
     Role {
@@ -98,7 +99,7 @@ pub enum RaftEvent {
         /// The node's current term.
         term: u64,
         /// The last entry of the node's log.
-        last: Place,
+        last: LogPosition,
     },
     /// An entry was appended to the log but is not yet durable.
     Append {
@@ -112,7 +113,7 @@ pub enum RaftEvent {
         entry: &'static str,
         /// The client that submitted the command.
         #[serde(flatten)]
-        origin: Origin,
+        origin: CommandOrigin,
         /// True if a restarted node recovered the entry from disk.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         replayed: bool,
@@ -157,7 +158,7 @@ pub enum RaftEvent {
         state_hash: Hash64,
         /// The client that submitted the command; empty outside sessions.
         #[serde(flatten)]
-        origin: Origin,
+        origin: CommandOrigin,
         /// For a session command, false if it was a duplicate or was rejected.
         #[serde(skip_serializing_if = "Option::is_none")]
         effect: Option<bool>,
@@ -180,25 +181,25 @@ pub enum RaftEvent {
         /// Hash of the snapshot's state.
         state_hash: Hash64,
         /// The member that sent the snapshot.
-        from: Text,
+        from: SharedStr,
     },
     /// A configuration took effect or was committed.
     Config {
         /// Index of the configuration's log entry.
         index: u64,
         /// The voting members.
-        voters: Vec<Text>,
+        voters: Vec<SharedStr>,
         /// The previous voters, in a joint configuration.
-        voters_old: Option<Vec<Text>>,
+        voters_old: Option<Vec<SharedStr>>,
         /// The non-voting members.
-        learners: Vec<Text>,
+        learners: Vec<SharedStr>,
         /// `appended`, `committed` or `truncated`.
         stage: &'static str,
     },
     /// The node is about to reply to a client whose command is in its log.
     Ack {
         /// The client's name.
-        client: Option<Text>,
+        client: Option<SharedStr>,
         /// The client's sequence number for the command.
         sequence: Option<u64>,
         /// The session, if the command belongs to one.
@@ -218,11 +219,11 @@ pub enum RaftEvent {
     /// A read is about to be answered.
     Read {
         /// The client's name.
-        client: Option<Text>,
+        client: Option<SharedStr>,
         /// The client's sequence number for the read.
         sequence: Option<u64>,
         /// The key read, or the first key of a read-only transaction.
-        key: Text,
+        key: SharedStr,
         /// The read index: the lowest applied index at which the read may be served.
         index: u64,
         /// The applied index at which the read is served.
@@ -237,19 +238,19 @@ pub enum RaftEvent {
     /// The node sends a message.
     Send {
         /// The receiving member.
-        to: Text,
+        to: SharedStr,
         /// `<member>/<incarnation>/<Lamport stamp of the frame>`, the same at both ends.
-        id: Text,
+        id: SharedStr,
         /// The message type.
         m: &'static str,
         /// The message's term.
         term: u64,
         /// The entry that precedes the message's entries.
         #[serde(skip_serializing_if = "Option::is_none")]
-        prev: Option<Place>,
+        prev: Option<LogPosition>,
         /// The last entry that the message carries, acknowledges or reports.
         #[serde(skip_serializing_if = "Option::is_none")]
-        last: Option<Place>,
+        last: Option<LogPosition>,
         /// The commit index in the message.
         #[serde(skip_serializing_if = "Option::is_none")]
         commit: Option<u64>,
@@ -260,9 +261,9 @@ pub enum RaftEvent {
     /// The node received a message.
     Receive {
         /// The sending member.
-        from: Text,
-        /// The message ID; see [`RaftEvent::Send`].
-        id: Text,
+        from: SharedStr,
+        /// The message ID; see [`RaftNodeEvent::Send`].
+        id: SharedStr,
         /// The message type.
         m: &'static str,
         /// The message's term.

@@ -27,19 +27,19 @@ const FORMAT_VERSION: u16 = 1;
 
 /// Records collected for one group commit.
 #[derive(Clone, Debug)]
-pub struct Batch {
+pub struct WalBatch {
     /// Space for the header, followed by the payload.
     bytes: Vec<u8>,
     records: u32,
 }
 
-impl Default for Batch {
-    fn default() -> Batch {
-        Batch { bytes: vec![0; HEADER_BYTES], records: 0 }
+impl Default for WalBatch {
+    fn default() -> WalBatch {
+        WalBatch { bytes: vec![0; HEADER_BYTES], records: 0 }
     }
 }
 
-impl Batch {
+impl WalBatch {
     /// Appends a record with a length prefix.
     pub fn push(&mut self, record: &[u8]) {
         let length = u32::try_from(record.len()).expect("a record is bounded by a frame");
@@ -88,44 +88,50 @@ impl Batch {
 
 /// A parsed batch header whose checksum is not yet verified.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Header {
+pub(super) struct WalBatchHeader {
     pub(super) payload_length: usize,
     pub(super) sequence: u64,
     pub(super) records: u32,
     checksum: u32,
 }
 
-impl Header {
+impl WalBatchHeader {
     /// Parses a header. Returns `None` if the magic, the version or a length is invalid.
-    pub(super) fn parse(bytes: &[u8; HEADER_BYTES]) -> Option<Header> {
-        let u16_at = |place: usize| u16::from_be_bytes([bytes[place], bytes[place + 1]]);
-        let u32_at = |place: usize| {
-            u32::from_be_bytes([bytes[place], bytes[place + 1], bytes[place + 2], bytes[place + 3]])
+    pub(super) fn parse(bytes: &[u8; HEADER_BYTES]) -> Option<WalBatchHeader> {
+        let u16_at = |offset: usize| u16::from_be_bytes([bytes[offset], bytes[offset + 1]]);
+        let u32_at = |offset: usize| {
+            u32::from_be_bytes([
+                bytes[offset],
+                bytes[offset + 1],
+                bytes[offset + 2],
+                bytes[offset + 3],
+            ])
         };
-        let is_ours = bytes[0..8] == MAGIC
+        let is_known_format = bytes[0..8] == MAGIC
             && u16_at(8) == FORMAT_VERSION
             && usize::from(u16_at(10)) == HEADER_BYTES;
         let payload_length = usize::try_from(u32_at(12)).ok()?;
         let sequence = u64::from(u32_at(16)) << 32 | u64::from(u32_at(20));
-        let header = Header { payload_length, sequence, records: u32_at(24), checksum: u32_at(28) };
-        (is_ours && payload_length <= PAYLOAD_BYTES_MAX).then_some(header)
+        let header =
+            WalBatchHeader { payload_length, sequence, records: u32_at(24), checksum: u32_at(28) };
+        (is_known_format && payload_length <= PAYLOAD_BYTES_MAX).then_some(header)
     }
 
     /// Returns whether the stored checksum matches the header bytes and the payload.
-    pub(super) fn matches(&self, header: &[u8; HEADER_BYTES], payload: &[u8]) -> bool {
+    pub(super) fn checksum_matches(&self, header: &[u8; HEADER_BYTES], payload: &[u8]) -> bool {
         self.checksum == checksum(&header[..28], payload)
     }
 }
 
 /// Splits a payload into `count` records. Returns `None` if the lengths or the count do not match.
-pub(super) fn records(payload: &[u8], count: u32) -> Option<Vec<&[u8]>> {
+pub(super) fn split_records(payload: &[u8], count: u32) -> Option<Vec<&[u8]>> {
     let mut found = Vec::new();
     let mut rest = payload;
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
-        let (record, behind) =
+        let (record, tail) =
             after.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
         found.push(record);
-        rest = behind;
+        rest = tail;
     }
     (rest.is_empty() && u32::try_from(found.len()) == Ok(count)).then_some(found)
 }

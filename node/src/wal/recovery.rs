@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::batch::{self, HEADER_BYTES, Header, MAGIC};
-use super::storage::Storage;
+use super::batch::{self, HEADER_BYTES, MAGIC, WalBatchHeader};
+use super::storage::WalStorage;
 
 /// An error that prevents recovery of the log.
 #[derive(Debug, Error)]
@@ -35,7 +35,7 @@ pub enum WalError {
 
 /// Statistics from the recovery of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveryStats {
     /// Number of intact batches, which is also the last batch's sequence number.
     pub batches: u64,
     /// Number of records in the intact batches.
@@ -46,10 +46,10 @@ pub struct Recovered {
 
 /// Implements [`super::Wal::recover`].
 pub(super) fn recover(
-    storage: &mut dyn Storage,
+    storage: &mut dyn WalStorage,
     path: &Path,
     load: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-) -> Result<Recovered, WalError> {
+) -> Result<RecoveryStats, WalError> {
     let io_error = |source| WalError::Io { path: path.to_owned(), source };
     let damaged = |offset, what: String| WalError::Damaged { path: path.to_owned(), offset, what };
     let length = storage.length().map_err(io_error)?;
@@ -59,19 +59,19 @@ pub(super) fn recover(
         // cache may even hold data that never reaches the disk.
         storage.settle().map_err(io_error)?;
     }
-    let mut recovered = Recovered::default();
+    let mut recovered = RecoveryStats::default();
     let mut payload = Vec::new();
     let mut offset = 0;
     while offset < length {
         let Some(header) = read_batch(storage, offset, length, &mut payload).map_err(io_error)?
         else {
-            if let Some((place, sequence)) =
+            if let Some((later_offset, sequence)) =
                 find_later_batch(storage, offset + 1, length, recovered.batches)
                     .map_err(io_error)?
             {
                 let expected = recovered.batches + 1;
                 let what = format!(
-                    "batch {expected} is corrupt, but the later batch {sequence} at byte {place} \
+                    "batch {expected} is corrupt, but the later batch {sequence} at byte {later_offset} \
                      is intact"
                 );
                 return Err(damaged(offset, what));
@@ -90,7 +90,7 @@ pub(super) fn recover(
                 ),
             ));
         }
-        let Some(records) = batch::records(&payload, header.records) else {
+        let Some(records) = batch::split_records(&payload, header.records) else {
             return Err(damaged(
                 offset,
                 "the sizes of the records do not add up to the size of the batch".to_owned(),
@@ -109,16 +109,16 @@ pub(super) fn recover(
 /// Reads the batch at `offset` into `payload`. Returns `None` if it is incomplete or corrupt. Never
 /// allocates more than the rest of the file.
 fn read_batch(
-    storage: &dyn Storage,
+    storage: &dyn WalStorage,
     offset: u64,
     length: u64,
     payload: &mut Vec<u8>,
-) -> io::Result<Option<Header>> {
+) -> io::Result<Option<WalBatchHeader>> {
     let mut bytes = [0; HEADER_BYTES];
     if storage.read_at(offset, &mut bytes)? < HEADER_BYTES {
         return Ok(None);
     }
-    let Some(header) = Header::parse(&bytes) else {
+    let Some(header) = WalBatchHeader::parse(&bytes) else {
         return Ok(None);
     };
     let start = offset + HEADER_BYTES as u64;
@@ -126,14 +126,14 @@ fn read_batch(
         return Ok(None);
     }
     payload.resize(header.payload_length, 0);
-    let is_whole =
-        storage.read_at(start, payload)? == payload.len() && header.matches(&bytes, payload);
-    Ok(is_whole.then_some(header))
+    let is_intact = storage.read_at(start, payload)? == payload.len()
+        && header.checksum_matches(&bytes, payload);
+    Ok(is_intact.then_some(header))
 }
 
 /// Scans past a corrupt batch for an intact later one, and returns its offset and sequence number.
 fn find_later_batch(
-    storage: &dyn Storage,
+    storage: &dyn WalStorage,
     from: u64,
     length: u64,
     last_good: u64,
@@ -144,10 +144,10 @@ fn find_later_batch(
     let mut start = from;
     while start < length {
         let count = storage.read_at(start, &mut window)?;
-        for (place, _) in
+        for (position, _) in
             window[..count].windows(MAGIC.len()).enumerate().filter(|(_, bytes)| *bytes == MAGIC)
         {
-            let offset = start + place as u64;
+            let offset = start + position as u64;
             if let Some(header) = read_batch(storage, offset, length, &mut payload)?
                 && header.sequence > last_good
             {

@@ -7,11 +7,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::bugs::{Bug, Planted};
+use crate::bugs::{Bug, PlantedBug};
 use crate::disk;
 
 /// An append-only file that can be read, truncated and synced.
-pub trait Storage: Send {
+pub trait WalStorage: Send {
     /// Returns the file's length in bytes.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ pub trait Storage: Send {
 pub struct FileStorage {
     path: PathBuf,
     file: File,
-    planted: Planted,
+    planted: PlantedBug,
 }
 
 impl FileStorage {
@@ -80,17 +80,17 @@ impl FileStorage {
                 disk::sync_directory(directory)?;
             }
         }
-        Ok(FileStorage { path: path.to_owned(), file, planted: Planted::default() })
+        Ok(FileStorage { path: path.to_owned(), file, planted: PlantedBug::default() })
     }
 
     /// Enables the given planted bugs for this file.
     #[must_use]
-    pub fn with(self, planted: Planted) -> FileStorage {
+    pub fn with_planted_bugs(self, planted: PlantedBug) -> FileStorage {
         FileStorage { planted, ..self }
     }
 }
 
-impl Storage for FileStorage {
+impl WalStorage for FileStorage {
     fn length(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
@@ -143,7 +143,7 @@ impl Storage for FileStorage {
             return Err(io::Error::other("the path has no parent directory or no file name"));
         };
         if self.planted.has(Bug::R39) {
-            disk::rename_over(directory, name, content)?;
+            disk::replace_file_without_dir_sync(directory, name, content)?;
         } else {
             disk::replace_file(directory, name, content)?;
         }

@@ -6,19 +6,19 @@ use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::cluster::PATIENCE;
+use crate::cluster::TIMEOUT;
 
-pub(crate) struct Client {
+pub(crate) struct RawNodeClient {
     socket: TcpStream,
     requests: u64,
 }
 
-impl Client {
-    pub(crate) fn connect(port: u16) -> io::Result<Client> {
-        let socket = TcpStream::connect((crate::cluster::host(), port))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+impl RawNodeClient {
+    pub(crate) fn connect(port: u16) -> io::Result<RawNodeClient> {
+        let socket = TcpStream::connect((crate::cluster::listen_host(), port))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         socket.set_nodelay(true)?;
-        Ok(Client { socket, requests: 0 })
+        Ok(RawNodeClient { socket, requests: 0 })
     }
 
     pub(crate) fn send_bytes(&mut self, bytes: &[u8]) {
@@ -49,12 +49,16 @@ impl Client {
         matches!(self.socket.read(&mut [0; 1]), Ok(0) | Err(_))
     }
 
-    fn ask(&mut self, body: &Value) -> io::Result<Value> {
-        self.ask_with(json!({}), body)
+    fn request(&mut self, body: &Value) -> io::Result<Value> {
+        self.request_with_header(json!({}), body)
     }
 
     /// Sends a request with extra header fields and returns the body of the reply.
-    pub(crate) fn ask_with(&mut self, mut header: Value, body: &Value) -> io::Result<Value> {
+    pub(crate) fn request_with_header(
+        &mut self,
+        mut header: Value,
+        body: &Value,
+    ) -> io::Result<Value> {
         self.requests += 1;
         header["id"] = self.requests.into();
         let text = json!({"v": 1, "header": header, "body": body}).to_string();
@@ -66,14 +70,14 @@ impl Client {
     }
 
     pub(crate) fn put(&mut self, key: &str, value: &str) -> Value {
-        self.ask(&json!({"put": {"key": key, "value": value}})).unwrap()
+        self.request(&json!({"put": {"key": key, "value": value}})).unwrap()
     }
 
     pub(crate) fn get(&mut self, key: &str) -> Value {
-        self.ask(&json!({"get": {"key": key}})).unwrap()
+        self.request(&json!({"get": {"key": key}})).unwrap()
     }
 
     pub(crate) fn status(&mut self) -> io::Result<Value> {
-        Ok(self.ask(&json!({"status": {}}))?["status"].clone())
+        Ok(self.request(&json!({"status": {}}))?["status"].clone())
     }
 }

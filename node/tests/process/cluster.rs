@@ -11,56 +11,60 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::client::Client;
+use crate::client::RawNodeClient;
 
 /// Time limit for an expected event. It is generous because the machine may be busy, and only a
 /// failing test reaches it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns a loopback address unique to this test process. Outgoing connections use 127.0.0.1, so
 /// they cannot take a port that a node is about to listen on.
-pub(crate) fn host() -> Ipv4Addr {
+pub(crate) fn listen_host() -> Ipv4Addr {
     let [.., high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 78, high, low)
 }
 
 /// Calls `poll` until it returns a value. Panics after the timeout.
-pub(crate) fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn eventually<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let started = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(started.elapsed() < PATIENCE, "{what} did not happen in {PATIENCE:?}");
+        assert!(started.elapsed() < TIMEOUT, "{description} did not happen in {TIMEOUT:?}");
         thread::sleep(Duration::from_millis(2));
     }
 }
 
 /// A cluster of node processes named n1, n2, …
-pub(crate) struct Cluster {
-    folder: TempDir,
+pub(crate) struct NodeProcessCluster {
+    dir: TempDir,
     store: &'static str,
     ports: Vec<u16>,
     options: Vec<String>,
     nodes: Vec<Option<Child>>,
 }
 
-impl Cluster {
+impl NodeProcessCluster {
     /// Creates a quorum cluster on free ports without starting any node.
-    pub(crate) fn new(count: usize, options: &[&str]) -> Cluster {
-        Cluster::of_store("quorum", count, options)
+    pub(crate) fn new(count: usize, options: &[&str]) -> NodeProcessCluster {
+        NodeProcessCluster::with_store("quorum", count, options)
     }
 
     /// Creates a cluster of the given store on free ports without starting any node.
-    pub(crate) fn of_store(store: &'static str, count: usize, options: &[&str]) -> Cluster {
+    pub(crate) fn with_store(
+        store: &'static str,
+        count: usize,
+        options: &[&str],
+    ) -> NodeProcessCluster {
         // Hold all listeners at once, so that no port is chosen twice.
         let listeners: Vec<_> =
-            (0..count).map(|_| TcpListener::bind((host(), 0)).unwrap()).collect();
+            (0..count).map(|_| TcpListener::bind((listen_host(), 0)).unwrap()).collect();
         let ports =
             listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
         let options = options.iter().map(|option| (*option).to_owned()).collect();
-        Cluster {
-            folder: tempfile::tempdir().unwrap(),
+        NodeProcessCluster {
+            dir: tempfile::tempdir().unwrap(),
             store,
             ports,
             options,
@@ -69,23 +73,23 @@ impl Cluster {
     }
 
     /// Starts a quorum cluster and waits until all nodes are connected to each other.
-    pub(crate) fn started(count: usize, options: &[&str]) -> Cluster {
-        let mut cluster = Cluster::new(count, options);
+    pub(crate) fn start_connected(count: usize, options: &[&str]) -> NodeProcessCluster {
+        let mut cluster = NodeProcessCluster::new(count, options);
         (0..count).for_each(|node| cluster.start(node));
-        (0..count).for_each(|node| cluster.wait_linked(node));
+        (0..count).for_each(|node| cluster.wait_until_connected(node));
         cluster
     }
 
-    pub(crate) fn data(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{}", node + 1))
+    pub(crate) fn data_dir(&self, node: usize) -> PathBuf {
+        self.dir.path().join(format!("n{}", node + 1))
     }
 
-    pub(crate) fn trace(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{}.trace", node + 1))
+    pub(crate) fn trace_path(&self, node: usize) -> PathBuf {
+        self.dir.path().join(format!("n{}.trace", node + 1))
     }
 
     pub(crate) fn trace_text(&self, node: usize) -> String {
-        fs::read_to_string(self.trace(node)).unwrap()
+        fs::read_to_string(self.trace_path(node)).unwrap()
     }
 
     pub(crate) fn command(&self, node: usize) -> Command {
@@ -95,55 +99,55 @@ impl Cluster {
             "--id",
             &format!("n{}", node + 1),
             "--listen",
-            &format!("{}:{}", host(), self.ports[node]),
+            &format!("{}:{}", listen_host(), self.ports[node]),
         ]);
-        for (place, port) in self.ports.iter().enumerate() {
-            command.args(["--peer", &format!("n{}={}:{port}", place + 1, host())]);
+        for (index, port) in self.ports.iter().enumerate() {
+            command.args(["--peer", &format!("n{}={}:{port}", index + 1, listen_host())]);
         }
         command
             .arg("--data")
-            .arg(self.data(node))
+            .arg(self.data_dir(node))
             .arg("--trace")
-            .arg(self.trace(node))
+            .arg(self.trace_path(node))
             .args(&self.options);
         command.stdin(Stdio::null()).stderr(Stdio::piped());
         command
     }
 
     pub(crate) fn start(&mut self, node: usize) {
-        self.start_with(node, &[]);
+        self.start_with_options(node, &[]);
     }
 
     /// Starts a node with extra command-line options.
-    pub(crate) fn start_with(&mut self, node: usize, options: &[&str]) {
+    pub(crate) fn start_with_options(&mut self, node: usize, options: &[&str]) {
         let child = self.command(node).args(options).stderr(Stdio::null()).spawn().unwrap();
         self.nodes[node] = Some(child);
     }
 
     /// Runs a node that is expected to exit, and returns its exit code and last line of stderr.
-    pub(crate) fn start_and_end(&self, node: usize) -> (i32, String) {
+    pub(crate) fn run_until_exit(&self, node: usize) -> (i32, String) {
         let mut child = self.command(node).spawn().unwrap();
-        let status = end_of(&mut child);
+        let status = wait_with_timeout(&mut child);
         let mut errors = String::new();
         child.stderr.take().unwrap().read_to_string(&mut errors).unwrap();
         (status.code().unwrap(), errors.lines().last().unwrap_or_default().to_owned())
     }
 
     /// Connects to a node, retrying until it accepts.
-    pub(crate) fn client(&self, node: usize) -> Client {
-        eventually("a connection", || Client::connect(self.ports[node]).ok())
+    pub(crate) fn client(&self, node: usize) -> RawNodeClient {
+        eventually("a connection", || RawNodeClient::connect(self.ports[node]).ok())
     }
 
     /// Connects to a node with a single attempt.
-    pub(crate) fn try_client(&self, node: usize) -> Option<Client> {
-        Client::connect(self.ports[node]).ok()
+    pub(crate) fn try_client(&self, node: usize) -> Option<RawNodeClient> {
+        RawNodeClient::connect(self.ports[node]).ok()
     }
 
     /// Waits until the node is ready and connected to all its peers.
-    pub(crate) fn wait_linked(&self, node: usize) {
+    pub(crate) fn wait_until_connected(&self, node: usize) {
         let expected = self.ports.len() - 1;
         eventually("all links", || {
-            let status = Client::connect(self.ports[node]).ok()?.status().ok()?;
+            let status = RawNodeClient::connect(self.ports[node]).ok()?.status().ok()?;
             (status["ready"] == true && status["peers_connected"] == expected).then_some(())
         });
     }
@@ -160,12 +164,12 @@ impl Cluster {
         kill_process(pid, signal).unwrap();
     }
 
-    pub(crate) fn end(&mut self, node: usize) -> ExitStatus {
-        end_of(&mut self.nodes[node].take().unwrap())
+    pub(crate) fn wait_for_exit(&mut self, node: usize) -> ExitStatus {
+        wait_with_timeout(&mut self.nodes[node].take().unwrap())
     }
 }
 
-impl Drop for Cluster {
+impl Drop for NodeProcessCluster {
     fn drop(&mut self) {
         for child in self.nodes.iter_mut().flatten() {
             // The process may have exited already.
@@ -175,17 +179,17 @@ impl Drop for Cluster {
     }
 }
 
-fn end_of(child: &mut Child) -> ExitStatus {
+fn wait_with_timeout(child: &mut Child) -> ExitStatus {
     let started = Instant::now();
     loop {
         if let Some(status) = child.try_wait().unwrap() {
             return status;
         }
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > TIMEOUT {
             // Kill the process, so that a failed test does not leak it.
             child.kill().unwrap();
             child.wait().unwrap();
-            panic!("the node did not end in {PATIENCE:?}");
+            panic!("the node did not end in {TIMEOUT:?}");
         }
         thread::sleep(Duration::from_millis(2));
     }

@@ -10,12 +10,12 @@ mod raft;
 use std::fs;
 use std::os::unix::fs::symlink;
 
-use cluster::{Cluster, eventually};
+use cluster::{NodeProcessCluster, eventually};
 use rustix::process::Signal;
 
 #[test]
-fn what_was_acknowledged_survives_kill_9_under_a_new_incarnation() {
-    let mut cluster = Cluster::started(3, &[]);
+fn acknowledged_writes_survive_kill_9_and_restart() {
+    let mut cluster = NodeProcessCluster::start_connected(3, &[]);
     for number in 0..20 {
         let stored = cluster.client(number % 3).put(&format!("k{number}"), &format!("v{number}"));
         assert!(stored["stored"]["version"].is_array(), "{stored}");
@@ -25,7 +25,7 @@ fn what_was_acknowledged_survives_kill_9_under_a_new_incarnation() {
     let meanwhile = cluster.client(1).put("k0", "written while n1 was dead");
     assert!(meanwhile["stored"].is_object(), "{meanwhile}");
     cluster.start(0);
-    cluster.wait_linked(0);
+    cluster.wait_until_connected(0);
     assert_eq!(cluster.client(0).status().unwrap()["incarnation"], 2);
     assert_eq!(cluster.client(0).get("k0")["value"]["value"], "written while n1 was dead");
     for number in 1..20 {
@@ -44,19 +44,19 @@ fn what_was_acknowledged_survives_kill_9_under_a_new_incarnation() {
 
 #[test]
 fn all_nodes_killed_at_once_lose_nothing_that_was_acknowledged() {
-    let mut cluster = Cluster::started(3, &["--w", "3"]);
+    let mut cluster = NodeProcessCluster::start_connected(3, &["--w", "3"]);
     for number in 0..30 {
         cluster.client(0).put("k", &number.to_string());
     }
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.start(node));
-    (0..3).for_each(|node| cluster.wait_linked(node));
+    (0..3).for_each(|node| cluster.wait_until_connected(node));
     assert_eq!(cluster.client(2).get("k")["value"]["value"], "29");
 }
 
 #[test]
-fn bytes_written_by_hand_are_answered_by_bytes_as_documented() {
-    let cluster = Cluster::started(1, &["--n", "1", "--r", "1", "--w", "1"]);
+fn raw_requests_get_the_documented_reply_bytes() {
+    let cluster = NodeProcessCluster::start_connected(1, &["--n", "1", "--r", "1", "--w", "1"]);
     let mut client = cluster.client(0);
     // The worked example of PROTOCOL.md: length 0x35, then the payload.
     client.send_bytes(
@@ -83,8 +83,8 @@ fn bytes_written_by_hand_are_answered_by_bytes_as_documented() {
 }
 
 #[test]
-fn requests_that_follow_without_waiting_are_all_answered_even_if_the_client_stops_sending() {
-    let cluster = Cluster::started(1, &["--n", "1", "--r", "1", "--w", "1"]);
+fn pipelined_requests_are_all_answered_after_a_half_close() {
+    let cluster = NodeProcessCluster::start_connected(1, &["--n", "1", "--r", "1", "--w", "1"]);
     let mut client = cluster.client(0);
     for id in 1..=500 {
         client.send_text(&format!(
@@ -107,7 +107,7 @@ fn requests_that_follow_without_waiting_are_all_answered_even_if_the_client_stop
 
 #[test]
 fn bad_bytes_get_a_definite_failure_and_the_end_of_the_connection() {
-    let cluster = Cluster::started(1, &["--n", "1", "--r", "1", "--w", "1"]);
+    let cluster = NodeProcessCluster::start_connected(1, &["--n", "1", "--r", "1", "--w", "1"]);
     let framed =
         |text: &str| [&u32::try_from(text.len()).unwrap().to_be_bytes(), text.as_bytes()].concat();
     for (bytes, kind) in [
@@ -144,8 +144,8 @@ fn bad_bytes_get_a_definite_failure_and_the_end_of_the_connection() {
 }
 
 #[test]
-fn without_a_majority_operations_fail_definitely_and_come_back_soon_after_it_returns() {
-    let cluster = Cluster::started(3, &["--op-timeout-ms", "300"]);
+fn operations_fail_without_a_majority_and_succeed_when_it_returns() {
+    let cluster = NodeProcessCluster::start_connected(3, &["--op-timeout-ms", "300"]);
     cluster.signal(1, Signal::STOP);
     assert!(cluster.client(0).put("k", "two of three")["stored"].is_object());
     cluster.signal(2, Signal::STOP);
@@ -165,7 +165,7 @@ fn without_a_majority_operations_fail_definitely_and_come_back_soon_after_it_ret
 #[test]
 fn the_trace_is_in_the_file_before_the_reply_is_out() {
     // Use a long timeout, because a busy disk can be slow.
-    let cluster = Cluster::started(3, &["--op-timeout-ms", "20000"]);
+    let cluster = NodeProcessCluster::start_connected(3, &["--op-timeout-ms", "20000"]);
     let mut client = cluster.client(0);
     // Force a hinted handoff, as may happen on a busy machine. It consumes an operation number, so
     // the test cannot predict the numbers of client operations.
@@ -179,12 +179,12 @@ fn the_trace_is_in_the_file_before_the_reply_is_out() {
         let version = client.put("k", &number.to_string())["stored"]["version"].to_string();
         let done = format!(r#""f":"put","key":"k","outcome":"ok","version":{version}"#);
         let trace = cluster.trace_text(0);
-        let told: Vec<&str> = trace.lines().rev().take(9).collect();
-        assert!(trace.contains(&done), "no {done}; the last lines are {told:#?}");
-        let held = format!(
+        let last_lines: Vec<&str> = trace.lines().rev().take(9).collect();
+        assert!(trace.contains(&done), "no {done}; the last lines are {last_lines:#?}");
+        let put_event = format!(
             r#""kind":"put","key":"k","version":{version},"value_id":"{number}","durable":true"#
         );
-        let holders = (0..3).filter(|node| cluster.trace_text(*node).contains(&held)).count();
+        let holders = (0..3).filter(|node| cluster.trace_text(*node).contains(&put_event)).count();
         assert!(
             holders >= 2,
             "{version} is acknowledged, and {holders} replicas say that they hold it"
@@ -195,7 +195,7 @@ fn the_trace_is_in_the_file_before_the_reply_is_out() {
         text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines[0]["kind"], "start");
     assert!(
-        lines.iter().enumerate().all(|(place, line)| line["seq"] == place),
+        lines.iter().enumerate().all(|(index, line)| line["seq"] == index),
         "no line is missing"
     );
     let stamps: Vec<u64> = lines.iter().map(|line| line["lamport"].as_u64().unwrap()).collect();
@@ -203,7 +203,7 @@ fn the_trace_is_in_the_file_before_the_reply_is_out() {
 }
 
 #[test]
-fn options_that_do_not_fit_are_refused_with_one_line() {
+fn invalid_options_are_rejected_with_a_one_line_error() {
     for (options, complaint) in [
         (&["--n", "4"][..], "error: --n 4 is not between 1 and the number of members, 3"),
         (&["--r", "4"], "error: --r 4 is not between 1 and --n 3"),
@@ -211,21 +211,21 @@ fn options_that_do_not_fit_are_refused_with_one_line() {
         (&["--vnodes", "0"], "error: --vnodes is 0; it must be at least 1"),
         (&["--peer", "n1=127.0.0.1:1"], "error: member `n1` is given twice"),
     ] {
-        let (code, line) = Cluster::new(3, options).start_and_end(0);
+        let (code, line) = NodeProcessCluster::new(3, options).run_until_exit(0);
         assert_eq!((code, line.as_str()), (254, complaint));
     }
 }
 
 #[test]
 fn a_damaged_log_is_refused_with_file_and_offset_and_a_torn_one_is_cut() {
-    let mut cluster = Cluster::started(1, &["--n", "1", "--r", "1", "--w", "1"]);
+    let mut cluster = NodeProcessCluster::start_connected(1, &["--n", "1", "--r", "1", "--w", "1"]);
     for number in 0..5 {
         cluster.client(0).put("k", &number.to_string());
     }
     cluster.kill(0);
-    let log = cluster.data(0).join("wal");
-    let whole = fs::read(&log).unwrap();
-    fs::write(&log, &whole[..whole.len() - 1]).unwrap();
+    let log = cluster.data_dir(0).join("wal");
+    let intact = fs::read(&log).unwrap();
+    fs::write(&log, &intact[..intact.len() - 1]).unwrap();
     cluster.start(0);
     assert_eq!(
         cluster.client(0).get("k")["value"]["value"],
@@ -233,10 +233,10 @@ fn a_damaged_log_is_refused_with_file_and_offset_and_a_torn_one_is_cut() {
         "the torn batch is gone, as if it had never been written"
     );
     cluster.kill(0);
-    let mut damaged = whole;
+    let mut damaged = intact;
     damaged[40] ^= 1;
     fs::write(&log, &damaged).unwrap();
-    let (code, line) = cluster.start_and_end(0);
+    let (code, line) = cluster.run_until_exit(0);
     assert_eq!(code, 255);
     assert!(
         line.contains(&log.display().to_string()) && line.contains("damaged at byte 0:"),
@@ -247,15 +247,15 @@ fn a_damaged_log_is_refused_with_file_and_offset_and_a_torn_one_is_cut() {
 
 #[test]
 fn a_disk_that_fails_ends_the_node_with_one_line() {
-    let cluster = Cluster::new(1, &["--n", "1", "--r", "1", "--w", "1"]);
-    fs::create_dir(cluster.data(0)).unwrap();
+    let cluster = NodeProcessCluster::new(1, &["--n", "1", "--r", "1", "--w", "1"]);
+    fs::create_dir(cluster.data_dir(0)).unwrap();
     // Every write to this device fails with "no space left".
-    symlink("/dev/full", cluster.data(0).join("wal")).unwrap();
+    symlink("/dev/full", cluster.data_dir(0).join("wal")).unwrap();
     let put = std::thread::scope(|scope| {
-        let node = scope.spawn(|| cluster.start_and_end(0));
+        let node = scope.spawn(|| cluster.run_until_exit(0));
         // Wait for a real response: another test's child process may hold the port's old listener
         // between fork and exec, and accept the connection.
-        cluster.wait_linked(0);
+        cluster.wait_until_connected(0);
         let mut client = cluster.client(0);
         client.send_text(r#"{"v":1,"header":{"id":1},"body":{"put":{"key":"k","value":"lost"}}}"#);
         assert!(client.is_closed(), "no acknowledgement");
@@ -271,17 +271,17 @@ fn a_disk_that_fails_ends_the_node_with_one_line() {
 
 #[test]
 fn a_trace_that_cannot_be_written_ends_the_node() {
-    let cluster = Cluster::new(1, &["--n", "1", "--r", "1", "--w", "1"]);
-    symlink("/dev/full", cluster.trace(0)).unwrap();
-    let (code, line) = cluster.start_and_end(0);
+    let cluster = NodeProcessCluster::new(1, &["--n", "1", "--r", "1", "--w", "1"]);
+    symlink("/dev/full", cluster.trace_path(0)).unwrap();
+    let (code, line) = cluster.run_until_exit(0);
     assert_eq!(code, 255);
     assert!(line.contains("cannot write its trace") && line.contains("No space left"), "{line}");
 }
 
 #[test]
-fn two_processes_never_share_a_data_folder() {
-    let mut cluster = Cluster::started(1, &["--n", "1", "--r", "1", "--w", "1"]);
-    let (code, line) = cluster.start_and_end(0);
+fn two_processes_never_share_a_data_directory() {
+    let mut cluster = NodeProcessCluster::start_connected(1, &["--n", "1", "--r", "1", "--w", "1"]);
+    let (code, line) = cluster.run_until_exit(0);
     assert_eq!(code, 255);
     assert!(line.contains("in use by another process"), "{line}");
     cluster.kill(0);
@@ -291,7 +291,7 @@ fn two_processes_never_share_a_data_folder() {
 
 #[test]
 fn nodes_that_would_place_keys_differently_refuse_each_other() {
-    let mut cluster = Cluster::new(2, &["--n", "2", "--r", "1", "--w", "1"]);
+    let mut cluster = NodeProcessCluster::new(2, &["--n", "2", "--r", "1", "--w", "1"]);
     cluster.start(0);
     let mut other = cluster.command(1);
     let mut other =
@@ -312,7 +312,7 @@ fn nodes_that_would_place_keys_differently_refuse_each_other() {
 
 #[test]
 fn sigterm_ends_a_node_at_once_with_code_0() {
-    let mut cluster = Cluster::started(2, &["--n", "2"]);
+    let mut cluster = NodeProcessCluster::start_connected(2, &["--n", "2"]);
     cluster.signal(0, Signal::TERM);
-    assert_eq!(cluster.end(0).code(), Some(0));
+    assert_eq!(cluster.wait_for_exit(0).code(), Some(0));
 }

@@ -3,77 +3,77 @@
 
 use std::collections::BTreeMap;
 
-use squall_node::core::{Core, Effect, Event, Now};
-use squall_node::members::{Members, NodeIndex};
+use squall_node::core::{CoreEffect, CoreEvent, StepTime, StoreCore};
+use squall_node::members::{MemberTable, NodeIndex};
 use squall_node::raft::{RaftConfig, RaftCore, RaftMessage};
 
 pub(crate) const MS: u64 = 1_000_000;
 
 /// A write that a node has submitted to its disk.
 #[derive(Clone, Debug)]
-enum Write {
+enum UnsyncedWrite {
     Record(Vec<u8>),
     Replacement(Vec<Vec<u8>>),
 }
 
 /// A test node: its core while it runs, and the disk contents that survive a crash.
-pub(crate) struct Node {
+pub(crate) struct RaftTestNode {
     pub(crate) core: Option<RaftCore>,
     pub(crate) config: RaftConfig,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) disk: Vec<Vec<u8>>,
-    unsynced: Vec<Write>,
-    reported: u64,
+    unsynced: Vec<UnsyncedWrite>,
+    n_durable: u64,
 }
 
-impl Node {
-    pub(crate) fn unsynced(&self) -> usize {
+impl RaftTestNode {
+    pub(crate) fn unsynced_count(&self) -> usize {
         self.unsynced.len()
     }
 
-    fn write(&mut self, count: usize) {
+    fn persist(&mut self, count: usize) {
         for write in self.unsynced.drain(..count) {
             match write {
-                Write::Record(record) => self.disk.push(record),
-                Write::Replacement(records) => self.disk = records,
+                UnsyncedWrite::Record(record) => self.disk.push(record),
+                UnsyncedWrite::Replacement(records) => self.disk = records,
             }
         }
     }
 }
 
-pub(crate) struct Cluster {
-    pub(crate) book: Members,
-    nodes: BTreeMap<NodeIndex, Node>,
+pub(crate) struct RaftTestCluster {
+    pub(crate) members: MemberTable,
+    nodes: BTreeMap<NodeIndex, RaftTestNode>,
     seed: u64,
 }
 
-impl Cluster {
+impl RaftTestCluster {
     /// Creates a cluster with all nodes down.
     pub(crate) fn new(
         configs: impl Iterator<Item = RaftConfig>,
-        book: &Members,
+        members: &MemberTable,
         seed: u64,
-    ) -> Cluster {
+    ) -> RaftTestCluster {
         let nodes = configs.map(|config| {
             config.check().unwrap();
-            let node = Node {
+            let node = RaftTestNode {
                 core: None,
-                life: 0,
+                incarnation: 0,
                 disk: Vec::new(),
                 unsynced: Vec::new(),
-                reported: 0,
+                n_durable: 0,
                 config,
             };
             (node.config.me, node)
         });
-        Cluster { book: book.clone(), nodes: nodes.collect(), seed }
+        RaftTestCluster { members: members.clone(), nodes: nodes.collect(), seed }
     }
 
-    pub(crate) fn node(&self, at: NodeIndex) -> &Node {
+    pub(crate) fn node(&self, at: NodeIndex) -> &RaftTestNode {
         &self.nodes[&at]
     }
 
-    pub(crate) fn node_mut(&mut self, at: NodeIndex) -> &mut Node {
+    pub(crate) fn node_mut(&mut self, at: NodeIndex) -> &mut RaftTestNode {
         self.nodes.get_mut(&at).unwrap()
     }
 
@@ -85,9 +85,9 @@ impl Cluster {
     pub(crate) fn step(
         &mut self,
         at: NodeIndex,
-        now: Now,
-        event: Event<RaftMessage>,
-    ) -> Vec<Effect<RaftMessage>> {
+        now: StepTime,
+        event: CoreEvent<RaftMessage>,
+    ) -> Vec<CoreEffect<RaftMessage>> {
         let node = self.node_mut(at);
         let Some(core) = &mut node.core else { return Vec::new() };
         let mut effects = Vec::new();
@@ -95,42 +95,44 @@ impl Cluster {
         let mut rest = Vec::new();
         for effect in effects {
             match effect {
-                Effect::Append { record } => node.unsynced.push(Write::Record(record)),
-                Effect::Compact { records } => node.unsynced.push(Write::Replacement(records)),
-                Effect::Send { to, .. } if to == at => panic!("a core sends to itself"),
+                CoreEffect::Append { record } => node.unsynced.push(UnsyncedWrite::Record(record)),
+                CoreEffect::Compact { records } => {
+                    node.unsynced.push(UnsyncedWrite::Replacement(records))
+                }
+                CoreEffect::Send { to, .. } if to == at => panic!("a core sends to itself"),
                 other => rest.push(other),
             }
         }
         rest
     }
 
-    /// Makes the first `count` unsynced writes durable and returns the total for `Event::Durable`.
+    /// Makes the first `count` unsynced writes durable and returns the total for `CoreEvent::Durable`.
     pub(crate) fn sync(&mut self, at: NodeIndex, count: usize) -> u64 {
         let node = self.node_mut(at);
-        node.write(count);
-        node.reported += count as u64;
-        node.reported
+        node.persist(count);
+        node.n_durable += count as u64;
+        node.n_durable
     }
 
     /// Crashes a node. Only the first `kept` of its unsynced writes survive.
     pub(crate) fn crash(&mut self, at: NodeIndex, kept: usize) {
         let node = self.node_mut(at);
         node.core = None;
-        node.write(kept.min(node.unsynced.len()));
+        node.persist(kept.min(node.unsynced.len()));
         node.unsynced.clear();
     }
 
     /// Starts a new incarnation of a node from its disk.
-    pub(crate) fn start(&mut self, at: NodeIndex, now: Now) -> Vec<Effect<RaftMessage>> {
+    pub(crate) fn start(&mut self, at: NodeIndex, now: StepTime) -> Vec<CoreEffect<RaftMessage>> {
         let seed = self.seed;
         let node = self.node_mut(at);
-        node.life += 1;
-        node.reported = 0;
-        let mut core = RaftCore::new(node.config.clone(), node.life, seed);
+        node.incarnation += 1;
+        node.n_durable = 0;
+        let mut core = RaftCore::new(node.config.clone(), node.incarnation, seed);
         for record in &node.disk {
             core.load(record).unwrap();
         }
         node.core = Some(core);
-        self.step(at, now, Event::Start { mono_offset_ns: 0 })
+        self.step(at, now, CoreEvent::Start { mono_offset_ns: 0 })
     }
 }

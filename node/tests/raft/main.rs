@@ -15,9 +15,8 @@ use std::path::Path;
 /// comparing.
 #[test]
 fn every_script_gives_the_expected_output() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/raft/scripts");
-    let mut paths: Vec<_> =
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/raft/scripts");
+    let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(paths.len() >= 12, "the scripts are there");
     for path in paths {
@@ -26,14 +25,14 @@ fn every_script_gives_the_expected_output() {
         if std::env::var_os("REGENERATE_SCRIPTS").is_some() {
             fs::write(&path, output).unwrap();
         } else if output != text {
-            let place =
+            let line_index =
                 output.lines().zip(text.lines()).position(|(found, expected)| found != expected);
-            let place = place.unwrap_or(output.lines().count().min(text.lines().count()));
-            let line = |text: &str| text.lines().nth(place).unwrap_or("(end)").to_owned();
+            let line_index = line_index.unwrap_or(output.lines().count().min(text.lines().count()));
+            let line = |text: &str| text.lines().nth(line_index).unwrap_or("(end)").to_owned();
             panic!(
                 "{}:{}: expected `{}`, found `{}`; see the whole difference with REGENERATE_SCRIPTS=1 and git diff",
                 path.display(),
-                place + 1,
+                line_index + 1,
                 line(&text),
                 line(&output)
             );

@@ -16,26 +16,26 @@
 //! | `quiet`, `loud` | Prints only decisions, or all events; heartbeats are never printed |
 //! | `show` | Prints each node's role, term, leader, commit index and log terms |
 
-mod ask;
 mod print;
+mod request;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
 use serde_json::{Value, json};
-use squall_node::core::{Core, Effect, Event, Now, Stamp};
-use squall_node::members::{Members, NodeIndex, Text};
-use squall_node::raft::{RaftConfig, RaftMessage, Reads};
-use squall_node::trace::TraceEvent;
+use squall_node::core::{CoreEffect, CoreEvent, FrameStamp, StepTime, StoreCore};
+use squall_node::members::{MemberTable, NodeIndex, SharedStr};
+use squall_node::raft::{RaftConfig, RaftMessage, RaftReadMode};
+use squall_node::trace::NodeTraceEvent;
 
-use crate::cluster::{Cluster, MS};
+use crate::cluster::{MS, RaftTestCluster};
 
 /// Number of deliveries after which a `deliver` command is assumed to loop forever.
 const DELIVERIES_MAX: u64 = 10_000;
 
 /// Runs a script and returns its text with the actual output in place of the expected output.
 pub(crate) fn run(script: &str) -> String {
-    let mut world = None;
+    let mut runner = None;
     let mut output = String::new();
     for block in
         script.split("\n\n").map(|block| block.trim_matches('\n')).filter(|block| !block.is_empty())
@@ -45,7 +45,7 @@ pub(crate) fn run(script: &str) -> String {
         if block.contains("----") {
             output.push_str("----\n");
             for line in head.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
-                output.push_str(&command(&mut world, line));
+                output.push_str(&run_line(&mut runner, line));
             }
         }
         if !output.ends_with('\n') {
@@ -56,41 +56,41 @@ pub(crate) fn run(script: &str) -> String {
     output
 }
 
-fn command(world: &mut Option<World>, line: &str) -> String {
-    let words = Words::of(line);
-    if words.name == "cluster" {
-        *world = Some(World::new(&words));
+fn run_line(runner: &mut Option<RaftScriptRunner>, line: &str) -> String {
+    let command = ScriptCommand::parse(line);
+    if command.name == "cluster" {
+        *runner = Some(RaftScriptRunner::new(&command));
         return String::new();
     }
-    let world = world.as_mut().expect("a script begins with `cluster`");
-    world.command(&words, line);
-    std::mem::take(&mut world.output)
+    let runner = runner.as_mut().expect("a script begins with `cluster`");
+    runner.execute(&command, line);
+    std::mem::take(&mut runner.output)
 }
 
 /// A parsed script line: the command name, positional arguments and `name=value` arguments.
-struct Words<'a> {
+struct ScriptCommand<'a> {
     name: &'a str,
-    plain: Vec<&'a str>,
+    positional: Vec<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> Words<'a> {
-    fn of(line: &'a str) -> Words<'a> {
-        let mut all = line.split_whitespace();
-        let name = all.next().unwrap();
-        let (named, plain): (Vec<_>, Vec<_>) =
-            all.partition(|word| word.contains('=') && !word.starts_with('='));
-        Words {
+impl<'a> ScriptCommand<'a> {
+    fn parse(line: &'a str) -> ScriptCommand<'a> {
+        let mut tokens = line.split_whitespace();
+        let name = tokens.next().unwrap();
+        let (named, positional): (Vec<_>, Vec<_>) =
+            tokens.partition(|word| word.contains('=') && !word.starts_with('='));
+        ScriptCommand {
             name,
-            plain,
+            positional,
             named: named.into_iter().map(|word| word.split_once('=').unwrap()).collect(),
         }
     }
 
-    fn list(&self, name: &str) -> Vec<Text> {
+    fn list(&self, name: &str) -> Vec<SharedStr> {
         self.named
             .get(name)
-            .map(|names| names.split(',').map(Text::from).collect())
+            .map(|names| names.split(',').map(SharedStr::from).collect())
             .unwrap_or_default()
     }
 
@@ -99,52 +99,53 @@ impl<'a> Words<'a> {
     }
 }
 
-struct World {
-    cluster: Cluster,
+struct RaftScriptRunner {
+    cluster: RaftTestCluster,
     clocks: BTreeMap<NodeIndex, u64>,
     wall_offset_ms: BTreeMap<NodeIndex, i64>,
-    flying: VecDeque<(NodeIndex, NodeIndex, RaftMessage)>,
+    in_flight: VecDeque<(NodeIndex, NodeIndex, RaftMessage)>,
     cuts: BTreeSet<(NodeIndex, NodeIndex)>,
-    held: BTreeSet<NodeIndex>,
+    stalled_disks: BTreeSet<NodeIndex>,
     logs: BTreeMap<NodeIndex, BTreeMap<u64, u64>>,
     requests: u64,
     is_quiet: bool,
     output: String,
 }
 
-impl World {
-    fn new(words: &Words<'_>) -> World {
-        let join = words.list("join");
-        let names = words.plain.iter().copied().chain(join.iter().map(AsRef::as_ref));
-        let book = Members::new(names).unwrap();
-        let voters: BTreeSet<Text> = words.plain.iter().map(|name| Text::from(*name)).collect();
-        let reads = match words.named.get("reads") {
-            Some(&"lease") => Reads::Lease,
-            Some(&"local") => Reads::Local,
-            _ => Reads::ReadIndex,
+impl RaftScriptRunner {
+    fn new(command: &ScriptCommand<'_>) -> RaftScriptRunner {
+        let join = command.list("join");
+        let names = command.positional.iter().copied().chain(join.iter().map(AsRef::as_ref));
+        let members = MemberTable::new(names).unwrap();
+        let voters: BTreeSet<SharedStr> =
+            command.positional.iter().map(|name| SharedStr::from(*name)).collect();
+        let reads = match command.named.get("reads") {
+            Some(&"lease") => RaftReadMode::Lease,
+            Some(&"local") => RaftReadMode::Local,
+            _ => RaftReadMode::ReadIndex,
         };
-        let configs = book.indices().map(|me| RaftConfig {
-            nodes: book.clone(),
+        let configs = members.indices().map(|me| RaftConfig {
+            nodes: members.clone(),
             me,
-            member: book.name(me).clone(),
+            member: members.name(me).clone(),
             birth: u64::from(me.0) + 1,
             voters: voters.clone(),
-            join: !voters.contains(book.name(me)),
+            join: !voters.contains(members.name(me)),
             reads,
             election_ms: 100,
             heartbeat_ms: 10,
-            snapshot_every: words.number("snapshot").unwrap_or(1000),
-            sessions_max: words.number("sessions").unwrap_or(100),
+            snapshot_every: command.number("snapshot").unwrap_or(1000),
+            sessions_max: command.number("sessions").unwrap_or(100),
             op_timeout_ms: 1000,
             planted: Default::default(),
         });
-        World {
-            cluster: Cluster::new(configs, &book, words.number("seed").unwrap_or(1)),
-            clocks: book.indices().map(|at| (at, 1000 * MS)).collect(),
+        RaftScriptRunner {
+            cluster: RaftTestCluster::new(configs, &members, command.number("seed").unwrap_or(1)),
+            clocks: members.indices().map(|at| (at, 1000 * MS)).collect(),
             wall_offset_ms: BTreeMap::new(),
-            flying: VecDeque::new(),
+            in_flight: VecDeque::new(),
             cuts: BTreeSet::new(),
-            held: BTreeSet::new(),
+            stalled_disks: BTreeSet::new(),
             logs: BTreeMap::new(),
             requests: 0,
             is_quiet: false,
@@ -152,58 +153,65 @@ impl World {
         }
     }
 
-    fn command(&mut self, words: &Words<'_>, line: &str) {
-        match words.name {
+    fn execute(&mut self, command: &ScriptCommand<'_>, line: &str) {
+        match command.name {
             "quiet" => self.is_quiet = true,
             "loud" => self.is_quiet = false,
-            "log" => self.preset(words),
-            "start" => self.nodes(&words.plain).into_iter().for_each(|at| self.start(at)),
+            "log" => self.preload_log(command),
+            "start" => {
+                self.parse_nodes(&command.positional).into_iter().for_each(|at| self.start(at))
+            }
             "crash" => {
-                for at in self.nodes(&words.plain) {
-                    let kept = words.number("kept").unwrap_or(0);
+                for at in self.parse_nodes(&command.positional) {
+                    let kept = command.number("kept").unwrap_or(0);
                     self.cluster.crash(at, usize::try_from(kept).unwrap());
                 }
             }
-            "wipe" => self.wipe(words),
-            "elapse" => self.elapse(&words.plain),
+            "wipe" => self.wipe(command),
+            "elapse" => self.elapse(&command.positional),
             "skew" => {
-                let (at, offset) = (self.index(words.plain[0]), words.plain[1].parse().unwrap());
+                let (at, offset) = (
+                    self.node_index(command.positional[0]),
+                    command.positional[1].parse().unwrap(),
+                );
                 self.wall_offset_ms.insert(at, offset);
             }
-            "deliver" => self.deliver(&self.links(&words.plain), words.number("max")),
-            "cut" => self.cuts.extend(self.links(&words.plain)),
+            "deliver" => {
+                self.deliver(&self.parse_links(&command.positional), command.number("max"))
+            }
+            "cut" => self.cuts.extend(self.parse_links(&command.positional)),
             "heal" => self.heal(),
             "drop" => {
-                let links = self.links(&words.plain);
-                self.flying.retain(|(from, to, _)| !links.contains(&(*from, *to)));
+                let links = self.parse_links(&command.positional);
+                self.in_flight.retain(|(from, to, _)| !links.contains(&(*from, *to)));
             }
-            "hold" => self.held.extend(self.nodes(&words.plain)),
-            "sync" => self.sync(words),
-            "ask" => self.ask(words),
-            "show" => self.show(),
+            "hold" => self.stalled_disks.extend(self.parse_nodes(&command.positional)),
+            "sync" => self.sync(command),
+            "ask" => self.send_request(command),
+            "show" => self.print_nodes(),
             _ => panic!("unknown command: {line}"),
         }
     }
 
-    fn index(&self, name: &str) -> NodeIndex {
-        self.cluster.book.index(name).unwrap_or_else(|| panic!("no node {name}"))
+    fn node_index(&self, name: &str) -> NodeIndex {
+        self.cluster.members.index(name).unwrap_or_else(|| panic!("no node {name}"))
     }
 
-    fn nodes(&self, names: &[&str]) -> Vec<NodeIndex> {
+    fn parse_nodes(&self, names: &[&str]) -> Vec<NodeIndex> {
         if names == ["*"] {
-            return self.cluster.book.indices().collect();
+            return self.cluster.members.indices().collect();
         }
-        names.iter().map(|name| self.index(name)).collect()
+        names.iter().map(|name| self.node_index(name)).collect()
     }
 
-    fn links(&self, words: &[&str]) -> BTreeSet<(NodeIndex, NodeIndex)> {
+    fn parse_links(&self, args: &[&str]) -> BTreeSet<(NodeIndex, NodeIndex)> {
         let mut links = BTreeSet::new();
-        for word in words {
+        for word in args {
             let (from, to) = word.split_once('>').unwrap();
             for (from, to) in self
-                .nodes(&[from])
+                .parse_nodes(&[from])
                 .into_iter()
-                .flat_map(|from| self.nodes(&[to]).into_iter().map(move |to| (from, to)))
+                .flat_map(|from| self.parse_nodes(&[to]).into_iter().map(move |to| (from, to)))
             {
                 links.insert((from, to));
             }
@@ -211,14 +219,17 @@ impl World {
         links
     }
 
-    fn now(&self, at: NodeIndex) -> Now {
+    fn now(&self, at: NodeIndex) -> StepTime {
         let mono_ns = self.clocks[&at];
         let offset_ms = self.wall_offset_ms.get(&at).copied().unwrap_or(0);
-        Now { mono_ns, wall_ns: ((1 << 60) + mono_ns).saturating_add_signed(offset_ms * 1_000_000) }
+        StepTime {
+            mono_ns,
+            wall_ns: ((1 << 60) + mono_ns).saturating_add_signed(offset_ms * 1_000_000),
+        }
     }
 
-    fn preset(&mut self, words: &Words<'_>) {
-        let at = self.index(words.plain[0]);
+    fn preload_log(&mut self, command: &ScriptCommand<'_>) {
+        let at = self.node_index(command.positional[0]);
         let node = self.cluster.node_mut(at);
         let voters: Vec<_> = node.config.voters.iter().cloned().collect();
         let record = |is: Value| json!({"v": 1, "is": is}).to_string().into_bytes();
@@ -228,10 +239,10 @@ impl World {
             ),
             record(json!({"confirmed": {}})),
             record(
-                json!({"hard": {"term": words.number("term").unwrap(), "vote": words.named.get("vote")}}),
+                json!({"hard": {"term": command.number("term").unwrap(), "vote": command.named.get("vote")}}),
             ),
         ];
-        for (term, index) in words.list("terms").iter().zip(1..) {
+        for (term, index) in command.list("terms").iter().zip(1..) {
             let term: u64 = term.parse().unwrap();
             node.disk.push(record(json!({"entry": [index, term, {"noop": {"births": {}}}]})));
         }
@@ -240,40 +251,40 @@ impl World {
     fn start(&mut self, at: NodeIndex) {
         let now = self.now(at);
         let effects = self.cluster.start(at, now);
-        self.carry_out(at, effects);
-        for peer in self.cluster.book.indices().filter(|peer| *peer != at) {
+        self.apply_effects(at, effects);
+        for peer in self.cluster.members.indices().filter(|peer| *peer != at) {
             if self.cluster.core(peer).is_some() {
-                self.step(at, Event::LinkUp { peer });
-                self.step(peer, Event::LinkUp { peer: at });
+                self.step(at, CoreEvent::LinkUp { peer });
+                self.step(peer, CoreEvent::LinkUp { peer: at });
             }
         }
     }
 
-    fn wipe(&mut self, words: &Words<'_>) {
-        let at = self.index(words.plain[0]);
+    fn wipe(&mut self, command: &ScriptCommand<'_>) {
+        let at = self.node_index(command.positional[0]);
         self.cluster.crash(at, 0);
         let node = self.cluster.node_mut(at);
         node.disk.clear();
         node.config.birth += 100;
-        if let Some(member) = words.named.get("member") {
-            node.config.member = Text::from(*member);
+        if let Some(member) = command.named.get("member") {
+            node.config.member = SharedStr::from(*member);
             node.config.join = true;
         }
     }
 
-    fn elapse(&mut self, words: &[&str]) {
-        let (ms, names) = words.split_last().unwrap();
+    fn elapse(&mut self, args: &[&str]) {
+        let (ms, names) = args.split_last().unwrap();
         let ms: u64 = ms.parse().unwrap();
-        for at in self.nodes(names) {
+        for at in self.parse_nodes(names) {
             *self.clocks.get_mut(&at).unwrap() += ms * MS;
-            self.step(at, Event::Wake);
+            self.step(at, CoreEvent::Wake);
         }
     }
 
     fn heal(&mut self) {
         for (from, to) in std::mem::take(&mut self.cuts) {
-            self.step(from, Event::LinkUp { peer: to });
-            self.step(to, Event::LinkUp { peer: from });
+            self.step(from, CoreEvent::LinkUp { peer: to });
+            self.step(to, CoreEvent::LinkUp { peer: from });
         }
     }
 
@@ -282,70 +293,71 @@ impl World {
             if max == Some(count) {
                 return;
             }
-            let may_go = |(from, to, _): &(NodeIndex, NodeIndex, RaftMessage)| {
+            let is_deliverable = |(from, to, _): &(NodeIndex, NodeIndex, RaftMessage)| {
                 links.is_empty() || links.contains(&(*from, *to))
             };
-            let Some(place) = self.flying.iter().position(may_go) else { return };
-            let (from, to, message) = self.flying.remove(place).unwrap();
-            self.step(to, Event::Message { from, message });
+            let Some(position) = self.in_flight.iter().position(is_deliverable) else { return };
+            let (from, to, message) = self.in_flight.remove(position).unwrap();
+            self.step(to, CoreEvent::Message { from, message });
         }
         panic!("the deliveries do not end");
     }
 
-    fn sync(&mut self, words: &Words<'_>) {
-        let at = self.index(words.plain[0]);
-        let count = match words.plain.get(1) {
+    fn sync(&mut self, command: &ScriptCommand<'_>) {
+        let at = self.node_index(command.positional[0]);
+        let count = match command.positional.get(1) {
             Some(count) => count.parse().unwrap(),
             None => {
-                self.held.remove(&at);
-                self.cluster.node(at).unsynced()
+                self.stalled_disks.remove(&at);
+                self.cluster.node(at).unsynced_count()
             }
         };
         let appended = self.cluster.sync(at, count);
-        self.step(at, Event::Durable { appended });
+        self.step(at, CoreEvent::Durable { appended });
     }
 
-    fn step(&mut self, at: NodeIndex, event: Event<RaftMessage>) {
+    fn step(&mut self, at: NodeIndex, event: CoreEvent<RaftMessage>) {
         let now = self.now(at);
         let effects = self.cluster.step(at, now, event);
-        self.carry_out(at, effects);
+        self.apply_effects(at, effects);
     }
 
-    fn carry_out(&mut self, at: NodeIndex, effects: Vec<Effect<RaftMessage>>) {
+    fn apply_effects(&mut self, at: NodeIndex, effects: Vec<CoreEffect<RaftMessage>>) {
         for effect in effects {
             match effect {
-                Effect::Trace(TraceEvent::Raft(event)) => self.print_event(at, &event),
-                Effect::Send { to, message } => {
-                    let stamp = Stamp { incarnation: 1, lamport: 1 };
-                    if let Some(TraceEvent::Raft(event)) =
+                CoreEffect::Trace(NodeTraceEvent::Raft(event)) => self.print_event(at, &event),
+                CoreEffect::Send { to, message } => {
+                    let stamp = FrameStamp { incarnation: 1, lamport: 1 };
+                    if let Some(NodeTraceEvent::Raft(event)) =
                         self.cluster.core(at).and_then(|core| core.sent(to, &message, stamp))
                     {
                         self.print_event(at, &event);
                     }
                     if !self.cuts.contains(&(at, to)) {
-                        self.flying.push_back((at, to, message));
+                        self.in_flight.push_back((at, to, message));
                     }
                 }
-                Effect::Reply { client, outcome } => {
+                CoreEffect::Reply { client, outcome } => {
                     let outcome = serde_json::to_string(&outcome).unwrap();
                     writeln!(
                         self.output,
                         "{} reply #{} {outcome}",
-                        self.cluster.book.name(at),
+                        self.cluster.members.name(at),
                         client.request
                     )
                     .unwrap();
                 }
-                Effect::Stop { reason } => {
-                    writeln!(self.output, "{} stop {reason}", self.cluster.book.name(at)).unwrap()
+                CoreEffect::Stop { reason } => {
+                    writeln!(self.output, "{} stop {reason}", self.cluster.members.name(at))
+                        .unwrap()
                 }
                 other => panic!("{other:?}"),
             }
         }
-        if !self.held.contains(&at) && self.cluster.node(at).unsynced() > 0 {
-            let count = self.cluster.node(at).unsynced();
+        if !self.stalled_disks.contains(&at) && self.cluster.node(at).unsynced_count() > 0 {
+            let count = self.cluster.node(at).unsynced_count();
             let appended = self.cluster.sync(at, count);
-            self.step(at, Event::Durable { appended });
+            self.step(at, CoreEvent::Durable { appended });
         }
     }
 }

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::stream::{TransactionStep, TransactionStream};
 use crate::options::Options;
-use crate::rotation::{Group, Lasting};
-use crate::transaction::{Micro, Transaction};
-use crate::workload::{LASTING_KEYS_MAX, WorkloadInfo};
+use crate::rotation::{ClientGroup, LongLivedKeys};
+use crate::transaction::{ClientMicroOp, ClientTransaction};
+use crate::workload::{LONG_LIVED_KEYS_MAX, WorkloadInfo};
 
-/// Descriptions of the transactional workloads, in the order of [`TransactionKind`].
+/// Descriptions of the transactional workloads, in the order of [`TransactionWorkloadKind`].
 pub const TRANSACTION_WORKLOADS: &[WorkloadInfo] = &[
     WorkloadInfo {
         name: "list-append",
@@ -62,20 +62,20 @@ pub const TRANSACTION_WORKLOADS: &[WorkloadInfo] = &[
 /// Number of bank accounts. With more, transfers rarely conflict.
 const ACCOUNTS: u32 = 8;
 
-const OPENING: i64 = 100;
+const INITIAL_BALANCE: i64 = 100;
 
 /// Number of locks acquired at the end of a run: more than there are nodes, so each node has a free
 /// one.
 const FINAL_LOCKS: u32 = 100;
 
 /// Number of keys that one final transaction reads.
-const FINAL_KEYS_AT_ONCE: usize = 4;
+const KEYS_PER_FINAL_READ: usize = 4;
 
 /// The type of a transactional workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
-pub enum TransactionKind {
+pub enum TransactionWorkloadKind {
     /// Reads of lists and appends to them.
     ListAppend,
     /// Reads and writes of registers.
@@ -92,16 +92,16 @@ pub enum TransactionKind {
     Lock,
 }
 
-impl TransactionKind {
+impl TransactionWorkloadKind {
     /// All kinds, in declaration order.
-    pub const ALL: &[TransactionKind] = &[
-        TransactionKind::ListAppend,
-        TransactionKind::RwRegister,
-        TransactionKind::Bank,
-        TransactionKind::LongFork,
-        TransactionKind::WriteSkew,
-        TransactionKind::Queue,
-        TransactionKind::Lock,
+    pub const ALL: &[TransactionWorkloadKind] = &[
+        TransactionWorkloadKind::ListAppend,
+        TransactionWorkloadKind::RwRegister,
+        TransactionWorkloadKind::Bank,
+        TransactionWorkloadKind::LongFork,
+        TransactionWorkloadKind::WriteSkew,
+        TransactionWorkloadKind::Queue,
+        TransactionWorkloadKind::Lock,
     ];
 
     /// Returns the name used on the command line and in the history's header.
@@ -110,24 +110,24 @@ impl TransactionKind {
     }
 
     /// Returns the kind with this name, if there is one.
-    pub fn named(name: &str) -> Option<TransactionKind> {
-        TransactionKind::ALL.iter().copied().find(|kind| kind.name() == name)
+    pub fn from_name(name: &str) -> Option<TransactionWorkloadKind> {
+        TransactionWorkloadKind::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
     /// Returns whether the workload issues single queue or lock operations instead of transactions.
-    pub fn is_alone(self) -> bool {
-        matches!(self, TransactionKind::Queue | TransactionKind::Lock)
+    pub fn is_single_op(self) -> bool {
+        matches!(self, TransactionWorkloadKind::Queue | TransactionWorkloadKind::Lock)
     }
 
     /// Returns the constant sum of all balances, or `None` unless this is the bank workload.
     pub fn total(self) -> Option<i64> {
-        (self == TransactionKind::Bank).then_some(OPENING * i64::from(ACCOUNTS))
+        (self == TransactionWorkloadKind::Bank).then_some(INITIAL_BALANCE * i64::from(ACCOUNTS))
     }
 
     /// Returns a long-lived key's lifetime as a multiple of an ordinary key's. Lists are read in
     /// full, so they must stay short.
-    fn lasting_lives(self) -> u64 {
-        if self == TransactionKind::ListAppend { 5 } else { 20 }
+    fn long_lifetime_factor(self) -> u64 {
+        if self == TransactionWorkloadKind::ListAppend { 5 } else { 20 }
     }
 }
 
@@ -142,20 +142,23 @@ impl TransactionKind {
 /// # Ok::<(), String>(())
 /// ```
 #[derive(Debug, Clone)]
-pub struct Transactions {
-    kind: TransactionKind,
+pub struct TransactionWorkload {
+    kind: TransactionWorkloadKind,
     options: Options,
-    lasting: Lasting,
+    long_lived: LongLivedKeys,
 }
 
-impl Transactions {
+impl TransactionWorkload {
     /// Creates the workload after validating its options.
     ///
     /// # Errors
     /// Fails like [`Options::validate`], or if an option does not apply to transactions.
-    pub fn new(kind: TransactionKind, options: Options) -> Result<Transactions, String> {
+    pub fn new(
+        kind: TransactionWorkloadKind,
+        options: Options,
+    ) -> Result<TransactionWorkload, String> {
         match kind {
-            TransactionKind::Queue | TransactionKind::Lock => options.validate()?,
+            TransactionWorkloadKind::Queue | TransactionWorkloadKind::Lock => options.validate()?,
             _ => options.validate_for_transactions()?,
         }
         let name = kind.name();
@@ -183,7 +186,7 @@ impl Transactions {
                 ),
             ),
             (
-                kind == TransactionKind::WriteSkew && keys_at_once < 2,
+                kind == TransactionWorkloadKind::WriteSkew && keys_at_once < 2,
                 format!(
                     "`keys_at_once` is {keys_at_once}, but the `{name}` workload needs at least 2"
                 ),
@@ -191,7 +194,7 @@ impl Transactions {
         ];
         match rules.into_iter().find(|(broken, _)| *broken) {
             Some((_, message)) => Err(message),
-            None => Ok(Transactions { kind, options, lasting: Lasting::default() }),
+            None => Ok(TransactionWorkload { kind, options, long_lived: LongLivedKeys::default() }),
         }
     }
 
@@ -201,18 +204,21 @@ impl Transactions {
     ///
     /// # Errors
     /// Fails if `keys` exceeds 100.
-    pub fn with_lasting_keys(self, keys: u32) -> Result<Transactions, String> {
-        if keys > LASTING_KEYS_MAX {
+    pub fn with_lasting_keys(self, keys: u32) -> Result<TransactionWorkload, String> {
+        if keys > LONG_LIVED_KEYS_MAX {
             return Err(format!(
                 "the workload would keep {keys} keys in use for the whole run; the maximum is \
-                 {LASTING_KEYS_MAX}"
+                 {LONG_LIVED_KEYS_MAX}"
             ));
         }
-        Ok(Transactions { lasting: Lasting { keys, lives: self.kind.lasting_lives() }, ..self })
+        Ok(TransactionWorkload {
+            long_lived: LongLivedKeys { keys, lifetime_factor: self.kind.long_lifetime_factor() },
+            ..self
+        })
     }
 
     /// Returns the type of this workload.
-    pub fn kind(&self) -> TransactionKind {
+    pub fn kind(&self) -> TransactionWorkloadKind {
         self.kind
     }
 
@@ -222,60 +228,66 @@ impl Transactions {
     }
 
     /// Returns the transaction of `client` at `count`, which does not depend on earlier ones.
-    pub fn transaction(&self, client: u32, count: u64) -> Transaction {
-        self.stream(client).transaction(count)
+    pub fn transaction(&self, client: u32, count: u64) -> ClientTransaction {
+        self.stream(client).transaction_at(count)
     }
 
     /// Returns the final reads, given the keys that may have been written. Each transaction reads
     /// only a few keys, so that it completes quickly even on a slow node.
-    pub fn final_reads(&self, written: &BTreeSet<Arc<str>>) -> Vec<Transaction> {
+    pub fn final_reads(&self, written: &BTreeSet<Arc<str>>) -> Vec<ClientTransaction> {
         match self.kind {
-            TransactionKind::Bank => vec![balances()],
-            TransactionKind::LongFork => {
+            TransactionWorkloadKind::Bank => vec![read_all_balances()],
+            TransactionWorkloadKind::LongFork => {
                 let first = |(client, generation)| {
-                    (Group::of(&self.options, client).members.start, generation)
+                    (ClientGroup::for_client(&self.options, client).members.start, generation)
                 };
                 let forks: BTreeSet<(u32, u64)> =
-                    written.iter().filter_map(|key| fork_of(key)).map(first).collect();
-                let read =
-                    |(client, generation)| read_fork(&Group::of(&self.options, client), generation);
+                    written.iter().filter_map(|key| parse_fork_key(key)).map(first).collect();
+                let read = |(client, generation)| {
+                    read_fork_keys(&ClientGroup::for_client(&self.options, client), generation)
+                };
                 forks.into_iter().map(read).collect()
             }
-            TransactionKind::Queue => {
-                let drain = |key: &Arc<str>| Micro::Drain { key: Arc::clone(key) };
-                written.iter().map(|key| Transaction::alone(drain(key))).collect()
+            TransactionWorkloadKind::Queue => {
+                let drain = |key: &Arc<str>| ClientMicroOp::Drain { key: Arc::clone(key) };
+                written.iter().map(|key| ClientTransaction::from_single_op(drain(key))).collect()
             }
-            TransactionKind::Lock => {
-                let acquire = |number| Micro::Acquire { key: format!("last{number}").into() };
-                (0..FINAL_LOCKS).map(|number| Transaction::alone(acquire(number))).collect()
+            TransactionWorkloadKind::Lock => {
+                let acquire =
+                    |number| ClientMicroOp::Acquire { key: format!("last{number}").into() };
+                (0..FINAL_LOCKS)
+                    .map(|number| ClientTransaction::from_single_op(acquire(number)))
+                    .collect()
             }
             kind => {
                 let keys: Vec<&Arc<str>> = written.iter().collect();
                 let read = |keys: &[&Arc<str>]| {
-                    Transaction::new(keys.iter().map(|key| kind.read(key)).collect::<Vec<_>>())
+                    ClientTransaction::new(
+                        keys.iter().map(|key| kind.read_op(key)).collect::<Vec<_>>(),
+                    )
                 };
-                keys.chunks(FINAL_KEYS_AT_ONCE).map(read).collect()
+                keys.chunks(KEYS_PER_FINAL_READ).map(read).collect()
             }
         }
     }
 }
 
-impl TransactionKind {
-    fn read(self, key: &Arc<str>) -> Micro {
+impl TransactionWorkloadKind {
+    fn read_op(self, key: &Arc<str>) -> ClientMicroOp {
         let key = Arc::clone(key);
         match self {
-            TransactionKind::ListAppend => Micro::ReadList { key },
-            _ => Micro::Read { key },
+            TransactionWorkloadKind::ListAppend => ClientMicroOp::ReadList { key },
+            _ => ClientMicroOp::Read { key },
         }
     }
 }
 
-fn account(number: u32) -> Arc<str> {
+fn account_key(number: u32) -> Arc<str> {
     format!("a{number}").into()
 }
 
-fn balances() -> Transaction {
-    Transaction::balances((0..ACCOUNTS).map(account), OPENING)
+fn read_all_balances() -> ClientTransaction {
+    ClientTransaction::balances((0..ACCOUNTS).map(account_key), INITIAL_BALANCE)
 }
 
 /// Returns the `long-fork` key that `client` writes in `generation`.
@@ -284,13 +296,13 @@ fn fork_key(client: u32, generation: u64) -> Arc<str> {
 }
 
 /// Parses a `long-fork` key into its client and generation.
-fn fork_of(key: &str) -> Option<(u32, u64)> {
+fn parse_fork_key(key: &str) -> Option<(u32, u64)> {
     let (generation, client) = key.strip_prefix('f')?.split_once('-')?;
     Some((client.parse().ok()?, generation.parse().ok()?))
 }
 
 /// Returns a transaction that reads the `long-fork` keys of a whole group in `generation`.
-fn read_fork(group: &Group, generation: u64) -> Transaction {
-    let read = |client| Micro::Read { key: fork_key(client, generation) };
-    Transaction::new(group.members.clone().map(read).collect::<Vec<_>>())
+fn read_fork_keys(group: &ClientGroup, generation: u64) -> ClientTransaction {
+    let read = |client| ClientMicroOp::Read { key: fork_key(client, generation) };
+    ClientTransaction::new(group.members.clone().map(read).collect::<Vec<_>>())
 }

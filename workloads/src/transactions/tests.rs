@@ -4,39 +4,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::*;
-use crate::client::{ErrorNote, Outcome, Seen};
-use crate::transaction::Purpose;
+use crate::client::{ClientOutcome, ObservedValue, OperationError};
+use crate::transaction::TransactionPurpose;
 
-fn workload(kind: TransactionKind) -> Transactions {
-    let workload = Transactions::new(kind, Options { seed: 7, ..Options::default() });
+fn seeded_workload(kind: TransactionWorkloadKind) -> TransactionWorkload {
+    let workload = TransactionWorkload::new(kind, Options { seed: 7, ..Options::default() });
     workload.and_then(|it| it.with_lasting_keys(1)).expect("the defaults fit")
 }
 
 /// Returns the first `n_counts` transactions of each client, with the client and the count.
-fn all(kind: TransactionKind, n_counts: u64) -> Vec<(u32, u64, Transaction)> {
-    let workload = workload(kind);
-    let of_client = |client| {
+fn first_transactions(
+    kind: TransactionWorkloadKind,
+    n_counts: u64,
+) -> Vec<(u32, u64, ClientTransaction)> {
+    let workload = seeded_workload(kind);
+    let for_client = |client| {
         let mut stream = workload.stream(client);
-        (0..n_counts).map(move |count| (client, count, stream.transaction(count)))
+        (0..n_counts).map(move |count| (client, count, stream.transaction_at(count)))
     };
-    (0..10).flat_map(of_client).collect()
+    (0..10).flat_map(for_client).collect()
 }
 
 #[test]
 fn a_transaction_depends_on_seed_client_and_count_only() {
-    for kind in TransactionKind::ALL {
-        let workload = workload(*kind);
+    for kind in TransactionWorkloadKind::ALL {
+        let workload = seeded_workload(*kind);
         let backward: BTreeMap<u64, String> = (0..100)
             .rev()
             .map(|count| (count, workload.transaction(4, count).to_string()))
             .collect();
         let mut stream = workload.stream(4);
         for (count, expected) in backward {
-            assert_eq!(stream.transaction(count).to_string(), expected, "{kind:?} {count}");
+            assert_eq!(stream.transaction_at(count).to_string(), expected, "{kind:?} {count}");
         }
         let other = Options { seed: 8, ..Options::default() };
-        let other = Transactions::new(*kind, other).expect("the defaults fit");
-        let texts = |workload: &Transactions| {
+        let other = TransactionWorkload::new(*kind, other).expect("the defaults fit");
+        let texts = |workload: &TransactionWorkload| {
             (0..50).map(|count| workload.transaction(4, count).to_string()).collect::<Vec<_>>()
         };
         assert_ne!(texts(&workload), texts(&other), "{kind:?}");
@@ -44,11 +47,11 @@ fn a_transaction_depends_on_seed_client_and_count_only() {
 }
 
 #[test]
-fn the_first_transactions_of_seed_7_stay_what_they_are() {
-    let lines: Vec<String> = TransactionKind::ALL
+fn the_first_transactions_of_seed_7_are_stable() {
+    let lines: Vec<String> = TransactionWorkloadKind::ALL
         .iter()
         .map(|kind| {
-            let workload = workload(*kind);
+            let workload = seeded_workload(*kind);
             let texts = (0..3).map(|count| workload.transaction(1, count).to_string());
             format!("{}: {}", kind.name(), texts.collect::<Vec<_>>().join("; "))
         })
@@ -66,11 +69,13 @@ fn the_first_transactions_of_seed_7_stay_what_they_are() {
 
 #[test]
 fn no_value_is_written_twice() {
-    for kind in TransactionKind::ALL {
+    for kind in TransactionWorkloadKind::ALL {
         let mut seen = BTreeSet::new();
-        for (_, _, transaction) in all(*kind, 1_000) {
-            for micro in transaction.micros() {
-                if let Micro::Write { value, .. } | Micro::Append { value, .. } = micro {
+        for (_, _, transaction) in first_transactions(*kind, 1_000) {
+            for micro_op in transaction.micro_ops() {
+                if let ClientMicroOp::Write { value, .. } | ClientMicroOp::Append { value, .. } =
+                    micro_op
+                {
                     assert!(
                         *value > 0 && seen.insert(*value),
                         "{kind:?}: {value} is written twice"
@@ -86,12 +91,12 @@ fn lists_are_read_and_appended_to_in_one_to_four_steps() {
     let mut lengths = BTreeSet::new();
     let (mut reads, mut appends) = (0, 0);
     let mut per_key: BTreeMap<Arc<str>, u32> = BTreeMap::new();
-    for (_, _, transaction) in all(TransactionKind::ListAppend, 1_000) {
-        lengths.insert(transaction.micros().len());
-        for micro in transaction.micros() {
-            match micro {
-                Micro::ReadList { .. } => reads += 1,
-                Micro::Append { key, .. } => {
+    for (_, _, transaction) in first_transactions(TransactionWorkloadKind::ListAppend, 1_000) {
+        lengths.insert(transaction.micro_ops().len());
+        for micro_op in transaction.micro_ops() {
+            match micro_op {
+                ClientMicroOp::ReadList { .. } => reads += 1,
+                ClientMicroOp::Append { key, .. } => {
                     appends += 1;
                     *per_key.entry(Arc::clone(key)).or_default() += 1;
                 }
@@ -106,43 +111,47 @@ fn lists_are_read_and_appended_to_in_one_to_four_steps() {
 }
 
 #[test]
-fn a_written_register_was_mostly_read_before() {
-    let (mut blind, mut informed) = (0, 0);
-    for (_, _, transaction) in all(TransactionKind::RwRegister, 1_000) {
+fn most_register_writes_follow_a_read_of_the_key() {
+    let (mut blind, mut after_read) = (0, 0);
+    for (_, _, transaction) in first_transactions(TransactionWorkloadKind::RwRegister, 1_000) {
         let mut read = BTreeSet::new();
-        for micro in transaction.micros() {
-            match micro {
-                Micro::Read { key } => assert!(read.insert(key), "{transaction}"),
-                Micro::Write { key, .. } if read.contains(key) => informed += 1,
-                Micro::Write { .. } => blind += 1,
+        for micro_op in transaction.micro_ops() {
+            match micro_op {
+                ClientMicroOp::Read { key } => assert!(read.insert(key), "{transaction}"),
+                ClientMicroOp::Write { key, .. } if read.contains(key) => after_read += 1,
+                ClientMicroOp::Write { .. } => blind += 1,
                 other => panic!("{other}"),
             }
         }
     }
-    assert!(blind > 0 && informed > 5 * blind, "{informed} after a read, {blind} without");
+    assert!(blind > 0 && after_read > 5 * blind, "{after_read} after a read, {blind} without");
 }
 
 #[test]
 fn write_skew_reads_two_keys_and_writes_one_of_them() {
     let mut writes = 0;
-    for (_, _, transaction) in all(TransactionKind::WriteSkew, 200) {
-        let keys: BTreeSet<&Arc<str>> = transaction.micros().iter().map(Micro::key).collect();
+    for (_, _, transaction) in first_transactions(TransactionWorkloadKind::WriteSkew, 200) {
+        let keys: BTreeSet<&Arc<str>> =
+            transaction.micro_ops().iter().map(ClientMicroOp::key).collect();
         assert_eq!(keys.len(), 2, "{transaction}");
-        assert!(transaction.micros()[..2].iter().all(Micro::reads));
-        writes += transaction.written().count();
+        assert!(transaction.micro_ops()[..2].iter().all(ClientMicroOp::is_read));
+        writes += transaction.written_keys().count();
     }
     assert!((800..1_200).contains(&writes), "{writes} of 2000");
 }
 
 #[test]
 fn a_key_of_a_long_fork_is_written_once_and_read_with_its_group() {
-    let workload = workload(TransactionKind::LongFork);
+    let workload = seeded_workload(TransactionWorkloadKind::LongFork);
     let (mut written, mut groups) = (BTreeSet::new(), BTreeMap::new());
-    for (client, _, transaction) in all(TransactionKind::LongFork, 400) {
-        match transaction.micros() {
-            [Micro::Write { key, .. }] => assert!(written.insert(Arc::clone(key)), "{key}"),
+    for (client, _, transaction) in first_transactions(TransactionWorkloadKind::LongFork, 400) {
+        match transaction.micro_ops() {
+            [ClientMicroOp::Write { key, .. }] => assert!(written.insert(Arc::clone(key)), "{key}"),
             reads => {
-                assert!(reads.len() == 5 && reads.iter().all(Micro::reads), "{transaction}");
+                assert!(
+                    reads.len() == 5 && reads.iter().all(ClientMicroOp::is_read),
+                    "{transaction}"
+                );
                 let readers: &mut BTreeSet<u32> =
                     groups.entry(transaction.to_string()).or_default();
                 readers.insert(client);
@@ -158,41 +167,49 @@ fn a_key_of_a_long_fork_is_written_once_and_read_with_its_group() {
 
 #[test]
 fn money_moves_between_two_accounts_and_all_are_read() {
-    let mut overdrawn = 0;
-    for (_, _, transaction) in all(TransactionKind::Bank, 200) {
+    let mut n_transfers = 0;
+    for (_, _, transaction) in first_transactions(TransactionWorkloadKind::Bank, 200) {
         match transaction.purpose() {
-            Purpose::Transfer { from, to, amount } => {
+            TransactionPurpose::Transfer { from, to, amount } => {
                 assert!(from != to && (1..=30).contains(amount));
-                overdrawn += 1;
+                n_transfers += 1;
             }
-            Purpose::Balances { opening: 100 } => assert_eq!(transaction.micros().len(), 8),
+            TransactionPurpose::Balances { opening: 100 } => {
+                assert_eq!(transaction.micro_ops().len(), 8)
+            }
             other => panic!("{other:?}"),
         }
     }
-    assert!((800..1_200).contains(&overdrawn), "{overdrawn} of 2000");
-    assert_eq!(TransactionKind::Bank.total(), Some(800));
-    assert_eq!(workload(TransactionKind::Bank).final_reads(&BTreeSet::new()).len(), 1);
+    assert!((800..1_200).contains(&n_transfers), "{n_transfers} of 2000");
+    assert_eq!(TransactionWorkloadKind::Bank.total(), Some(800));
+    assert_eq!(
+        seeded_workload(TransactionWorkloadKind::Bank).final_reads(&BTreeSet::new()).len(),
+        1
+    );
 }
 
 #[test]
-fn the_end_reads_every_key_that_was_written() {
+fn final_reads_cover_every_written_key() {
     let written: BTreeSet<Arc<str>> = (0..10).map(|number| format!("k{number}").into()).collect();
-    let reads = workload(TransactionKind::ListAppend).final_reads(&written);
+    let reads = seeded_workload(TransactionWorkloadKind::ListAppend).final_reads(&written);
     assert_eq!(reads.len(), 3);
-    let keys: BTreeSet<Arc<str>> =
-        reads.iter().flat_map(|read| read.micros()).map(|micro| Arc::clone(micro.key())).collect();
+    let keys: BTreeSet<Arc<str>> = reads
+        .iter()
+        .flat_map(|read| read.micro_ops())
+        .map(|micro_op| Arc::clone(micro_op.key()))
+        .collect();
     assert_eq!(keys, written);
-    assert!(reads.iter().all(Transaction::changes_nothing));
+    assert!(reads.iter().all(ClientTransaction::is_read_only));
 }
 
 #[test]
 fn keeps_the_rate() {
-    let mut stream = workload(TransactionKind::ListAppend).stream(3);
-    let (mut now_ns, mut asked) = (0, 0);
+    let mut stream = seeded_workload(TransactionWorkloadKind::ListAppend).stream(3);
+    let (mut now_ns, mut n_invoked) = (0, 0);
     while now_ns < 10_000_000_000 {
         match stream.next(now_ns) {
             TransactionStep::Invoke(_) => {
-                asked += 1;
+                n_invoked += 1;
                 now_ns += 500_000;
             }
             TransactionStep::WaitUntil(due_ns) => {
@@ -201,40 +218,40 @@ fn keeps_the_rate() {
             }
         }
     }
-    assert!((990..=1_000).contains(&asked), "{asked} in 10 s at 100 a second");
+    assert!((990..=1_000).contains(&n_invoked), "{n_invoked} in 10 s at 100 a second");
 }
 
 #[test]
-fn says_which_option_does_not_fit() {
+fn the_error_names_the_unsupported_option() {
     let check = |kind, options: Options, expected: &str| {
-        let message = Transactions::new(kind, options).expect_err("the options do not fit");
+        let message = TransactionWorkload::new(kind, options).expect_err("the options do not fit");
         assert!(message.contains(expected), "{message}");
     };
     let good = Options::default;
-    let list = TransactionKind::ListAppend;
+    let list = TransactionWorkloadKind::ListAppend;
     check(list, Options { cas_percent: 1, ..good() }, "`cas_percent` is 1");
     check(list, Options { deletes_percent: 1, ..good() }, "`deletes_percent` is 1");
-    check(list, Options { retry: crate::Retry::Blind, ..good() }, "never retried");
-    let skew = TransactionKind::WriteSkew;
+    check(list, Options { retry: crate::RetryPolicy::Blind, ..good() }, "never retried");
+    let skew = TransactionWorkloadKind::WriteSkew;
     check(skew, Options { keys_at_once: 1, ..good() }, "needs at least 2");
-    assert!(Transactions::new(list, Options { keys_at_once: 1, ..good() }).is_ok());
+    assert!(TransactionWorkload::new(list, Options { keys_at_once: 1, ..good() }).is_ok());
 }
 
 #[test]
 fn every_workload_is_listed_under_its_name() {
-    assert_eq!(TRANSACTION_WORKLOADS.len(), TransactionKind::ALL.len());
-    for kind in TransactionKind::ALL {
-        assert_eq!(TransactionKind::named(kind.name()), Some(*kind));
+    assert_eq!(TRANSACTION_WORKLOADS.len(), TransactionWorkloadKind::ALL.len());
+    for kind in TransactionWorkloadKind::ALL {
+        assert_eq!(TransactionWorkloadKind::from_name(kind.name()), Some(*kind));
         let text = serde_json::to_string(kind).expect("a name is plain data");
         assert_eq!(text, format!("\"{}\"", kind.name()));
-        assert_eq!(crate::Kind::named(kind.name()), None);
+        assert_eq!(crate::WorkloadKind::from_name(kind.name()), None);
     }
 }
 
 /// A client releases a lock only after acquiring it, and releases that same lock.
 #[test]
-fn a_lock_is_released_by_who_holds_it() {
-    let mut stream = workload(TransactionKind::Lock).stream(3);
+fn a_lock_is_released_only_by_its_holder() {
+    let mut stream = seeded_workload(TransactionWorkloadKind::Lock).stream(3);
     let (mut now_ns, mut n_releases) = (0, 0);
     let mut last: Option<String> = None;
     for step in 0..2_000 {
@@ -252,9 +269,9 @@ fn a_lock_is_released_by_who_holds_it() {
                 n_releases += u32::from(last.is_some());
                 let acquired = text.strip_prefix("acquire ").filter(|_| is_granted);
                 last = acquired.map(str::to_owned);
-                stream.learn(&match is_granted {
-                    true => Outcome::Ok(Seen::Nothing),
-                    false => Outcome::Failed(ErrorNote::new("refused", "")),
+                stream.record_outcome(&match is_granted {
+                    true => ClientOutcome::Ok(ObservedValue::Nothing),
+                    false => ClientOutcome::Failed(OperationError::new("refused", "")),
                 });
             }
         }
@@ -263,10 +280,10 @@ fn a_lock_is_released_by_who_holds_it() {
 }
 
 #[test]
-fn transactions_take_more_clients_on_a_key_than_other_work() {
+fn transactions_allow_more_clients_per_key_than_other_workloads() {
     let options = Options { clients: 30, clients_per_key: 30, ..Options::default() };
-    assert!(Transactions::new(TransactionKind::ListAppend, options.clone()).is_ok());
-    assert_eq!(options.groups(), 1);
-    assert!(Transactions::new(TransactionKind::Lock, options.clone()).is_err());
+    assert!(TransactionWorkload::new(TransactionWorkloadKind::ListAppend, options.clone()).is_ok());
+    assert_eq!(options.group_count(), 1);
+    assert!(TransactionWorkload::new(TransactionWorkloadKind::Lock, options.clone()).is_err());
     assert!(options.validate().is_err());
 }

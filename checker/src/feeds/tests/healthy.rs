@@ -1,21 +1,21 @@
 //! Tests behaviour of correct stores that no feed rule may report as a violation.
 
 use super::cases::{WRITES, with_feed};
-use super::{broken, findings};
+use super::{findings, violation_messages};
 use crate::history::History;
 use crate::verdict::Verdict;
 
 #[track_caller]
-fn is_healthy(text: &str) {
-    assert_eq!(broken(text), Vec::<String>::new());
+fn assert_no_violation(text: &str) {
+    assert_eq!(violation_messages(text), Vec::<String>::new());
 }
 
 const OPEN: &str = r#""f":"watch","from":1"#;
 const OPENED: &str = r#""opened":{"revision":6}"#;
 
 #[test]
-fn a_new_opening_sends_old_events_again() {
-    is_healthy(&with_feed(&[
+fn a_new_subscription_may_resend_old_events() {
+    assert_no_violation(&with_feed(&[
         OPEN,
         OPENED,
         "#1@2",
@@ -32,8 +32,8 @@ fn a_new_opening_sends_old_events_again() {
 }
 
 #[test]
-fn what_was_compacted_is_not_owed() {
-    is_healthy(&with_feed(&[
+fn compacted_changes_need_not_be_delivered() {
+    assert_no_violation(&with_feed(&[
         OPEN,
         OPENED,
         "#1@2",
@@ -58,7 +58,7 @@ fn a_filter_holds_back_other_keys() {
 {"time":202,"type":"feed","process":"x","event":{"key":"b1","value":9,"revision":1}}
 {"time":203,"type":"feed","process":"x","bookmark":50}
 "#;
-    is_healthy(&format!(
+    assert_no_violation(&format!(
         "{}{other}",
         with_feed(&[r#""f":"watch","key":"a","from":1"#, OPENED, r#""bookmark":50"#])
     ));
@@ -70,7 +70,7 @@ fn a_write_of_unknown_outcome_may_appear_or_not() {
 {"time":99,"type":"info","process":1,"f":"write","key":"a","value":9}
 "#;
     for lines in [&[OPEN, OPENED, "#1@2", "#2@3"][..], &[OPEN, OPENED, "#1@2", "#9@3", "#2@4"]] {
-        is_healthy(&format!("{unknown}{}", with_feed(lines)));
+        assert_no_violation(&format!("{unknown}{}", with_feed(lines)));
     }
 }
 
@@ -80,12 +80,18 @@ fn a_feed_may_be_cut_within_a_transaction() {
 {"time":201,"type":"feed","process":"x","opened":{}}
 {"time":202,"type":"feed","process":"x","events":[{"key":"a","value":1,"revision":2},{"key":"b","revision":2}]}
 "#;
-    is_healthy(&format!("{}{other}", with_feed(&[OPEN, OPENED, "#1@2"])));
+    assert_no_violation(&format!("{}{other}", with_feed(&[OPEN, OPENED, "#1@2"])));
 }
 
 #[test]
 fn a_bookmark_may_be_far_ahead() {
-    is_healthy(&with_feed(&[OPEN, OPENED, "#1@12", r#""bookmark":{"revision":50}"#, "#2@51"]));
+    assert_no_violation(&with_feed(&[
+        OPEN,
+        OPENED,
+        "#1@12",
+        r#""bookmark":{"revision":50}"#,
+        "#2@51",
+    ]));
 }
 
 #[test]
@@ -95,11 +101,11 @@ fn deleting_an_absent_key_sends_nothing() {
 {"time":14,"type":"invoke","process":1,"f":"delete","key":"b"}
 {"time":15,"type":"ok","process":1,"f":"delete","key":"b"}
 "#;
-    is_healthy(&format!("{delete}{}", with_feed(&[OPEN, OPENED, "#1@2", "#2@3"])));
+    assert_no_violation(&format!("{delete}{}", with_feed(&[OPEN, OPENED, "#1@2", "#2@3"])));
 }
 
 #[test]
-fn nothing_before_the_opening_is_owed() {
+fn changes_before_the_subscription_need_not_be_delivered() {
     // The feed opens after the second write and reports no revision.
     let text = WRITES.replace(
         "{\"time\":30,",
@@ -110,23 +116,24 @@ fn nothing_before_the_opening_is_owed() {
             "{{\"time\":{time},\"type\":\"feed\",\"process\":\"w\",\"event\":{{\"key\":\"a\",\"value\":{value}}}}}\n"
         )
     };
-    is_healthy(&format!("{text}{}{}", event(60, 3), event(61, 4)));
-    assert_eq!(broken(&format!("{text}{}", event(60, 4))).len(), 1);
+    assert_no_violation(&format!("{text}{}{}", event(60, 3), event(61, 4)));
+    assert_eq!(violation_messages(&format!("{text}{}", event(60, 4))).len(), 1);
 }
 
 #[test]
-fn what_a_store_does_not_promise_is_allowed() {
-    let header = |words: &str| format!("{{\"squall_history\":1,\"feeds\":\"{words}\"}}\n");
+fn weaker_guarantees_allow_duplicated_or_coalesced_events() {
+    let header =
+        |guarantees: &str| format!("{{\"squall_history\":1,\"feeds\":\"{guarantees}\"}}\n");
     let again = with_feed(&[OPEN, OPENED, "#1@2", "#2@3", "#1@2", "#2@3", "#3@4"]);
-    is_healthy(&format!("{}{again}", header("at-least-once")));
+    assert_no_violation(&format!("{}{again}", header("at-least-once")));
     let last = with_feed(&[OPEN, OPENED, "#1@2", "#4@5"]);
-    is_healthy(&format!("{}{last}", header("coalesced")));
-    assert_eq!(broken(&format!("{}{last}", header("at-least-once"))).len(), 1);
+    assert_no_violation(&format!("{}{last}", header("coalesced")));
+    assert_eq!(violation_messages(&format!("{}{last}", header("at-least-once"))).len(), 1);
 }
 
 #[test]
-fn other_writers_of_other_keys_are_nobodys_concern() {
-    is_healthy(&with_feed(&[
+fn events_on_keys_that_no_client_uses_are_ignored() {
+    assert_no_violation(&with_feed(&[
         OPEN,
         OPENED,
         "#1@2",
@@ -136,7 +143,7 @@ fn other_writers_of_other_keys_are_nobodys_concern() {
 }
 
 #[test]
-fn what_stays_open_is_unknown() {
+fn an_event_with_an_ambiguous_writer_gives_an_unknown_verdict() {
     // The same value is written twice, and the feed has no revisions.
     let text = r#"{"time":10,"type":"invoke","process":0,"f":"write","key":"a","value":1}
 {"time":11,"type":"ok","process":0,"f":"write","key":"a","value":1}

@@ -6,21 +6,21 @@
 //! specification, plus what Clojure's `prn` emits beyond it (ratios, regular expressions, symbolic
 //! values, namespaced maps).
 
+pub(super) mod fast_path;
 pub(super) mod json;
 pub(super) mod keywords;
 pub(super) mod operations;
 mod print;
 pub(super) mod reader;
-pub(super) mod usual;
 
 /// A parsed EDN value.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Form {
+pub(super) enum EdnForm {
     Nil,
     Bool(bool),
     Integer(i64),
     /// An integer that does not fit in `i64`, as its sign and digits.
-    Big(String),
+    BigInt(String),
     Float(f64),
     /// An exact decimal as written: `1.50` for `1.50M`.
     Decimal(String),
@@ -32,28 +32,28 @@ pub(super) enum Form {
     Keyword(String),
     Symbol(String),
     Regex(String),
-    List(Vec<Form>),
-    Vector(Vec<Form>),
-    Set(Vec<Form>),
-    Map(Vec<(Form, Form)>),
+    List(Vec<EdnForm>),
+    Vector(Vec<EdnForm>),
+    Set(Vec<EdnForm>),
+    Map(Vec<(EdnForm, EdnForm)>),
     /// A tagged element `#tag form`. This includes records such as `#jepsen.history.Op{…}`.
-    Tagged(String, Box<Form>),
+    Tagged(String, Box<EdnForm>),
 }
 
-impl Form {
+impl EdnForm {
     /// Strips the outer tags. An unknown tag is treated as the form that it precedes.
-    pub(super) fn untagged(self) -> Form {
+    pub(super) fn untagged(self) -> EdnForm {
         let mut form = self;
-        while let Form::Tagged(_, inner) = form {
+        while let EdnForm::Tagged(_, inner) = form {
             form = *inner;
         }
         form
     }
 
     /// Returns the items of a two-element vector or list.
-    pub(super) fn as_pair(&self) -> Option<(&Form, &Form)> {
+    pub(super) fn as_pair(&self) -> Option<(&EdnForm, &EdnForm)> {
         match self {
-            Form::Vector(items) | Form::List(items) => match items.as_slice() {
+            EdnForm::Vector(items) | EdnForm::List(items) => match items.as_slice() {
                 [first, second] => Some((first, second)),
                 _ => None,
             },
@@ -64,7 +64,7 @@ impl Form {
     /// Returns the text of a keyword, symbol or string.
     pub(super) fn as_name(&self) -> Option<&str> {
         match self {
-            Form::Keyword(name) | Form::Symbol(name) | Form::Text(name) => Some(name),
+            EdnForm::Keyword(name) | EdnForm::Symbol(name) | EdnForm::Text(name) => Some(name),
             _ => None,
         }
     }

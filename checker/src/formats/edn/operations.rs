@@ -3,30 +3,33 @@
 use std::borrow::Cow;
 use std::io::BufRead;
 
-use super::Form;
-use super::json::{json_of, without_keywords};
-use super::reader::{Item, Reader};
-use crate::escape::visible;
-use crate::formats::Format;
-use crate::formats::assemble::Assembly;
-use crate::formats::entry::Entry;
+use super::EdnForm;
+use super::json::{form_to_json, strip_keywords};
+use super::reader::{EdnItem, EdnReader};
+use crate::escape::printable;
+use crate::formats::HistoryFormat;
+use crate::formats::assemble::HistoryAssembler;
+use crate::formats::entry::JepsenEntry;
 use crate::history::History;
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::event::{EventType, Process};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::event::{EventProcess, EventType};
 use crate::history::line::UNNAMED;
 
 /// Maximum length of a file excerpt in an error message, in characters.
-const SHOWN_CHARS_MAX: usize = 60;
+const EXCERPT_CHARS_MAX: usize = 60;
 
 /// Reads an EDN history.
 ///
 /// # Errors
 /// If the source cannot be read, is not EDN or is not a history. The error gives the line, column
 /// and operation.
-pub(crate) fn read(source: impl BufRead, format: Format) -> Result<History, ReadError> {
-    let mut reader = Reader::new(source, 1);
-    let mut entries = Assembly::of(format);
-    let mut nameless = Nameless::default();
+pub(crate) fn read_edn(
+    source: impl BufRead,
+    format: HistoryFormat,
+) -> Result<History, HistoryReadError> {
+    let mut reader = EdnReader::new(source, 1);
+    let mut assembler = HistoryAssembler::new(format);
+    let mut processes = ProcessAssigner::default();
     // Skip a UTF-8 byte order mark.
     if reader.peek()? == Some(0xef) {
         for byte in [0xef, 0xbb, 0xbf] {
@@ -40,18 +43,18 @@ pub(crate) fn read(source: impl BufRead, format: Format) -> Result<History, Read
             b'[' => b']',
             b'(' => b')',
             _ => {
-                take(&mut reader, &mut entries, &mut nameless, None)?;
+                read_entry(&mut reader, &mut assembler, &mut processes, None)?;
                 continue;
             }
         };
-        let place = (reader.line, reader.column);
+        let start = (reader.line, reader.column);
         reader.bump(byte)?;
         loop {
-            match take(&mut reader, &mut entries, &mut nameless, Some(closer))? {
-                Taken::Entry => {}
-                Taken::Close => break,
-                Taken::End => {
-                    let (line, column) = place;
+            match read_entry(&mut reader, &mut assembler, &mut processes, Some(closer))? {
+                EntryReadResult::Entry => {}
+                EntryReadResult::Close => break,
+                EntryReadResult::End => {
+                    let (line, column) = start;
                     let message = format!(
                         "unexpected end of file: the `{}` at line {line}, column {column} is \
                          never closed",
@@ -62,10 +65,10 @@ pub(crate) fn read(source: impl BufRead, format: Format) -> Result<History, Read
             }
         }
     }
-    entries.finish(reader.line - u64::from(reader.column == 1 && reader.line > 1))
+    assembler.finish(reader.line - u64::from(reader.column == 1 && reader.line > 1))
 }
 
-enum Taken {
+enum EntryReadResult {
     Entry,
     Close,
     End,
@@ -74,99 +77,105 @@ enum Taken {
 /// Assigns process IDs in a file that has none, by matching each completion to the pending
 /// operation with the same function. If that is ambiguous, the missing process is an error.
 #[derive(Default)]
-struct Nameless {
-    open: Vec<(Form, i64)>,
-    next: i64,
+struct ProcessAssigner {
+    pending: Vec<(EdnForm, i64)>,
+    next_id: i64,
 }
 
-impl Nameless {
-    fn named(&mut self, form: Form) -> Form {
-        let Form::Map(mut pairs) = form else { return form };
+impl ProcessAssigner {
+    fn assign_process(&mut self, form: EdnForm) -> EdnForm {
+        let EdnForm::Map(mut pairs) = form else { return form };
         let field = |name: &str| {
-            let is_it = |(key, _): &&(Form, Form)| matches!(key, Form::Keyword(key) if key == name);
-            pairs.iter().find(is_it).map(|(_, value)| value.clone())
+            let has_name = |(key, _): &&(EdnForm, EdnForm)| matches!(key, EdnForm::Keyword(key) if key == name);
+            pairs.iter().find(has_name).map(|(_, value)| value.clone())
         };
         let (Some(kind), Some(f), None) = (field("type"), field("f"), field("process")) else {
-            return Form::Map(pairs);
+            return EdnForm::Map(pairs);
         };
-        let mut same = self.open.iter().enumerate().filter(|(_, (open, _))| *open == f);
+        let mut same = self.pending.iter().enumerate().filter(|(_, (pending, _))| *pending == f);
         let process = match (same.next(), same.next(), kind.as_name()) {
             (None, _, Some("invoke")) => {
-                self.next += 1;
-                self.open.push((f, self.next - 1));
-                Some(self.next - 1)
+                self.next_id += 1;
+                self.pending.push((f, self.next_id - 1));
+                Some(self.next_id - 1)
             }
-            (Some((place, _)), None, Some("ok" | "fail" | "info")) => {
-                Some(self.open.swap_remove(place).1)
+            (Some((index, _)), None, Some("ok" | "fail" | "info")) => {
+                Some(self.pending.swap_remove(index).1)
             }
             _ => None,
         };
-        pairs.extend(
-            process.map(|process| (Form::Keyword("process".to_owned()), Form::Integer(process))),
-        );
-        Form::Map(pairs)
+        pairs
+            .extend(process.map(|process| {
+                (EdnForm::Keyword("process".to_owned()), EdnForm::Integer(process))
+            }));
+        EdnForm::Map(pairs)
     }
 }
 
-fn take(
-    reader: &mut Reader<impl BufRead>,
-    entries: &mut Assembly,
-    nameless: &mut Nameless,
+fn read_entry(
+    reader: &mut EdnReader<impl BufRead>,
+    assembler: &mut HistoryAssembler,
+    processes: &mut ProcessAssigner,
     closer: Option<u8>,
-) -> Result<Taken, ReadError> {
-    reader.renew_bound();
-    reader.operation = Some(entries.len() as u64);
+) -> Result<EntryReadResult, HistoryReadError> {
+    reader.reset_size_limit();
+    reader.operation = Some(assembler.len() as u64);
     reader.skip_blank()?;
     let (line, column) = (reader.line, reader.column);
-    if let Some(length) = entries.take_usual(reader.at_hand(), line, column)? {
-        reader.step_over(length);
-        return Ok(Taken::Entry);
+    if let Some(length) = assembler.try_push_fast(reader.buffered(), line, column)? {
+        reader.advance(length);
+        return Ok(EntryReadResult::Entry);
     }
-    let form = match reader.item(closer, 0)? {
-        Item::Form(form) => form,
-        Item::Close => return Ok(Taken::Close),
-        Item::End => return Ok(Taken::End),
+    let form = match reader.read_item(closer, 0)? {
+        EdnItem::Form(form) => form,
+        EdnItem::Close => return Ok(EntryReadResult::Close),
+        EdnItem::Eof => return Ok(EntryReadResult::End),
     };
-    let place = entries.len() as u64;
-    if let Some(feed) = feed_line(&form) {
-        entries.take_feed(&feed, line)?;
-        return Ok(Taken::Entry);
+    let ordinal = assembler.len() as u64;
+    if let Some(feed) = to_feed_line(&form) {
+        assembler.push_feed_line(&feed, line)?;
+        return Ok(EntryReadResult::Entry);
     }
-    let form = nameless.named(form);
-    let entry = entry(form, line, column, place).map_err(|message| ReadError {
+    let form = processes.assign_process(form);
+    let entry = parse_entry(form, line, column, ordinal).map_err(|message| HistoryReadError {
         line,
         column: Some(column),
-        operation: Some(place),
+        operation: Some(ordinal),
         kind: ReadErrorKind::Operation(message),
     })?;
-    entries.take(entry)?;
-    Ok(Taken::Entry)
+    assembler.push_entry(entry)?;
+    Ok(EntryReadResult::Entry)
 }
 
 /// Returns `form` as a JSON feed line if its `:type` is `:feed`.
-fn feed_line(form: &Form) -> Option<String> {
-    let Form::Map(pairs) = form else { return None };
-    let is_type = |(name, value): &(Form, Form)| {
+fn to_feed_line(form: &EdnForm) -> Option<String> {
+    let EdnForm::Map(pairs) = form else { return None };
+    let is_type = |(name, value): &(EdnForm, EdnForm)| {
         name.as_name() == Some("type") && value.as_name() == Some("feed")
     };
-    pairs.iter().any(is_type).then(|| without_keywords(&json_of(form)))
+    pairs.iter().any(is_type).then(|| strip_keywords(&form_to_json(form)))
 }
 
-pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<Entry, String> {
-    let Form::Map(pairs) = form.untagged() else {
+pub(crate) fn parse_entry(
+    form: EdnForm,
+    line: u64,
+    column: usize,
+    ordinal: u64,
+) -> Result<JepsenEntry, String> {
+    let EdnForm::Map(pairs) = form.untagged() else {
         return Err("expected a map such as `{:process 0, :type :invoke, …}`".into());
     };
-    let mut entry = Entry {
+    let mut entry = JepsenEntry {
         line,
         column,
-        place,
+        ordinal,
         index: None,
         time_ns: None,
         kind: EventType::Info,
-        process: Process::Client(0),
+        process: EventProcess::Client(0),
         f: UNNAMED.into(),
         key: None,
-        value: Form::Nil,
+        value: EdnForm::Nil,
         has_value: false,
         node: None,
         error: None,
@@ -176,27 +185,27 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
     for (key, value) in pairs {
         // Keys other than keywords are stored under their printed form.
         let name = match key {
-            Form::Keyword(name) => name,
+            EdnForm::Keyword(name) => name,
             other => other.to_string(),
         };
         if seen.contains(&name) {
-            return Err(format!("duplicate key `:{}`", shown(&name)));
+            return Err(format!("duplicate key `:{}`", excerpt(&name)));
         }
         match name.as_str() {
-            "index" => entry.index = index(&value)?,
-            "time" => entry.time_ns = time_ns(&value)?,
-            "type" => entry.kind = kind(&value)?,
-            "process" => entry.process = process(&value)?,
-            "f" => entry.f = function(&value).into(),
+            "index" => entry.index = parse_index(&value)?,
+            "time" => entry.time_ns = parse_time_ns(&value)?,
+            "type" => entry.kind = parse_event_type(&value)?,
+            "process" => entry.process = parse_process(&value)?,
+            "f" => entry.f = function_name(&value).into(),
             "value" => {
                 entry.value = value.untagged();
                 entry.has_value = true;
             }
-            "error" => entry.error = Some(value).filter(|error| *error != Form::Nil),
+            "error" => entry.error = Some(value).filter(|error| *error != EdnForm::Nil),
             "node" => entry.node = value.as_name().map(Into::into),
             "key" => {
                 entry.key =
-                    (value != Form::Nil).then(|| super::super::keys::name_of(&value).into());
+                    (value != EdnForm::Nil).then(|| super::super::keys::key_to_name(&value).into());
                 entry.extra.push((name.clone(), value));
             }
             _ => entry.extra.push((name.clone(), value)),
@@ -212,42 +221,42 @@ pub(crate) fn entry(form: Form, line: u64, column: usize, place: u64) -> Result<
 }
 
 /// Converts a whole float to an integer, since some programs write integers as floats.
-fn whole(value: &Form) -> Cow<'_, Form> {
+fn coerce_to_integer(value: &EdnForm) -> Cow<'_, EdnForm> {
     match value {
         // From 2^53 on, a float cannot represent every integer.
-        Form::Float(number) if number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64 => {
-            Cow::Owned(Form::Integer(*number as i64))
+        EdnForm::Float(number) if number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64 => {
+            Cow::Owned(EdnForm::Integer(*number as i64))
         }
         other => Cow::Borrowed(other),
     }
 }
 
-fn index(value: &Form) -> Result<Option<u64>, String> {
-    match &*whole(value) {
-        Form::Nil => Ok(None),
-        Form::Integer(index) => u64::try_from(*index)
+fn parse_index(value: &EdnForm) -> Result<Option<u64>, String> {
+    match &*coerce_to_integer(value) {
+        EdnForm::Nil => Ok(None),
+        EdnForm::Integer(index) => u64::try_from(*index)
             .map(Some)
             .map_err(|_| format!("`:index` must not be negative, but is {index}")),
         other => {
-            Err(format!("`:index` must be an integer, but is `{}`", shown(&other.to_string())))
+            Err(format!("`:index` must be an integer, but is `{}`", excerpt(&other.to_string())))
         }
     }
 }
 
 /// Parses `:time`. Jepsen uses a negative time to mean that there is none.
-fn time_ns(value: &Form) -> Result<Option<u64>, String> {
-    match &*whole(value) {
-        Form::Nil => Ok(None),
-        Form::Integer(time_ns) => Ok(u64::try_from(*time_ns).ok()),
+fn parse_time_ns(value: &EdnForm) -> Result<Option<u64>, String> {
+    match &*coerce_to_integer(value) {
+        EdnForm::Nil => Ok(None),
+        EdnForm::Integer(time_ns) => Ok(u64::try_from(*time_ns).ok()),
         other => Err(format!(
             "`:time` must be an integer number of nanoseconds, but is `{}`",
-            shown(&other.to_string())
+            excerpt(&other.to_string())
         )),
     }
 }
 
 /// Parses an operation's `:type`.
-pub(crate) fn kind(value: &Form) -> Result<EventType, String> {
+pub(crate) fn parse_event_type(value: &EdnForm) -> Result<EventType, String> {
     match value.as_name() {
         Some("invoke") => Ok(EventType::Invoke),
         Some("ok") => Ok(EventType::Ok),
@@ -255,35 +264,35 @@ pub(crate) fn kind(value: &Form) -> Result<EventType, String> {
         Some("info") => Ok(EventType::Info),
         _ => Err(format!(
             "`:type` must be :invoke, :ok, :fail or :info, but is `{}`",
-            shown(&value.to_string())
+            excerpt(&value.to_string())
         )),
     }
 }
 
-fn process(value: &Form) -> Result<Process, String> {
-    match &*whole(value) {
-        Form::Integer(number) => match u64::try_from(*number) {
-            Ok(number) => Ok(Process::Client(number)),
+fn parse_process(value: &EdnForm) -> Result<EventProcess, String> {
+    match &*coerce_to_integer(value) {
+        EdnForm::Integer(number) => match u64::try_from(*number) {
+            Ok(number) => Ok(EventProcess::Client(number)),
             Err(_) => Err(format!("`:process` must not be negative, but is {number}")),
         },
-        Form::Keyword(name) | Form::Text(name) | Form::Symbol(name) => {
-            Ok(Process::Named(name.clone()))
+        EdnForm::Keyword(name) | EdnForm::Text(name) | EdnForm::Symbol(name) => {
+            Ok(EventProcess::Named(name.clone()))
         }
         other => Err(format!(
             "`:process` must be a number or a keyword, but is `{}`",
-            shown(&other.to_string())
+            excerpt(&other.to_string())
         )),
     }
 }
 
 /// Returns the name of an `:f`. A compound value such as `[:foo :start]` is rendered as JSON.
-fn function(value: &Form) -> String {
+fn function_name(value: &EdnForm) -> String {
     match value.as_name() {
         Some(name) => name.to_owned(),
-        None => json_of(value),
+        None => form_to_json(value),
     }
 }
 
-fn shown(text: &str) -> String {
-    visible(text, SHOWN_CHARS_MAX)
+fn excerpt(text: &str) -> String {
+    printable(text, EXCERPT_CHARS_MAX)
 }

@@ -2,54 +2,59 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
-use super::Form;
+use super::EdnForm;
 
-impl Display for Form {
+impl Display for EdnForm {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Form::Nil => f.write_str("nil"),
-            Form::Bool(truth) => write!(f, "{truth}"),
-            Form::Integer(integer) => write!(f, "{integer}"),
+            EdnForm::Nil => f.write_str("nil"),
+            EdnForm::Bool(truth) => write!(f, "{truth}"),
+            EdnForm::Integer(integer) => write!(f, "{integer}"),
             // An integer that exceeds Java's `long` needs the `N` suffix for every reader to accept
             // it.
-            Form::Big(digits) => write!(f, "{digits}N"),
-            Form::Float(float) if float.is_nan() => f.write_str("##NaN"),
-            Form::Float(float) if float.is_infinite() => {
+            EdnForm::BigInt(digits) => write!(f, "{digits}N"),
+            EdnForm::Float(float) if float.is_nan() => f.write_str("##NaN"),
+            EdnForm::Float(float) if float.is_infinite() => {
                 f.write_str(if *float > 0.0 { "##Inf" } else { "##-Inf" })
             }
-            Form::Float(float) => write!(f, "{float:?}"),
-            Form::Decimal(digits) => write!(f, "{digits}M"),
-            Form::Ratio(ratio) => f.write_str(ratio),
-            Form::Char(character) => character_name(*character, f),
-            Form::Text(text) => quoted(text, f),
-            Form::Keyword(name) => write!(f, ":{name}"),
-            Form::Symbol(name) => f.write_str(name),
-            Form::Regex(pattern) => write!(f, "#\"{pattern}\""),
-            Form::List(items) => sequence(f, "(", items, ")"),
-            Form::Vector(items) => sequence(f, "[", items, "]"),
-            Form::Set(items) => sequence(f, "#{", items, "}"),
-            Form::Map(pairs) => {
+            EdnForm::Float(float) => write!(f, "{float:?}"),
+            EdnForm::Decimal(digits) => write!(f, "{digits}M"),
+            EdnForm::Ratio(ratio) => f.write_str(ratio),
+            EdnForm::Char(character) => write_char_literal(*character, f),
+            EdnForm::Text(text) => write_string(text, f),
+            EdnForm::Keyword(name) => write!(f, ":{name}"),
+            EdnForm::Symbol(name) => f.write_str(name),
+            EdnForm::Regex(pattern) => write!(f, "#\"{pattern}\""),
+            EdnForm::List(items) => write_sequence(f, "(", items, ")"),
+            EdnForm::Vector(items) => write_sequence(f, "[", items, "]"),
+            EdnForm::Set(items) => write_sequence(f, "#{", items, "}"),
+            EdnForm::Map(pairs) => {
                 f.write_char('{')?;
-                for (place, (key, value)) in pairs.iter().enumerate() {
-                    write!(f, "{}{key} {value}", if place == 0 { "" } else { ", " })?;
+                for (index, (key, value)) in pairs.iter().enumerate() {
+                    write!(f, "{}{key} {value}", if index == 0 { "" } else { ", " })?;
                 }
                 f.write_char('}')
             }
-            Form::Tagged(tag, form) => write!(f, "#{tag} {form}"),
+            EdnForm::Tagged(tag, form) => write!(f, "#{tag} {form}"),
         }
     }
 }
 
-fn sequence(f: &mut Formatter<'_>, open: &str, items: &[Form], close: &str) -> fmt::Result {
+fn write_sequence(
+    f: &mut Formatter<'_>,
+    open: &str,
+    items: &[EdnForm],
+    close: &str,
+) -> fmt::Result {
     f.write_str(open)?;
-    for (place, item) in items.iter().enumerate() {
-        write!(f, "{}{item}", if place == 0 { "" } else { " " })?;
+    for (index, item) in items.iter().enumerate() {
+        write!(f, "{}{item}", if index == 0 { "" } else { " " })?;
     }
     f.write_str(close)
 }
 
 /// Writes a string literal. Newlines are escaped so that each operation stays on one line.
-fn quoted(text: &str, f: &mut Formatter<'_>) -> fmt::Result {
+fn write_string(text: &str, f: &mut Formatter<'_>) -> fmt::Result {
     f.write_char('"')?;
     for character in text.chars() {
         match character {
@@ -65,7 +70,7 @@ fn quoted(text: &str, f: &mut Formatter<'_>) -> fmt::Result {
     f.write_char('"')
 }
 
-fn character_name(character: char, f: &mut Formatter<'_>) -> fmt::Result {
+fn write_char_literal(character: char, f: &mut Formatter<'_>) -> fmt::Result {
     match character {
         '\n' => f.write_str("\\newline"),
         ' ' => f.write_str("\\space"),

@@ -5,9 +5,9 @@
 
 use std::io::BufRead;
 
-use super::Form;
-use crate::escape::visible;
-use crate::history::error::{ReadError, ReadErrorKind};
+use super::EdnForm;
+use crate::escape::printable;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
 mod text;
@@ -18,10 +18,10 @@ mod token;
 pub(crate) const DEPTH_MAX: usize = 50;
 
 /// Maximum length of a file excerpt in an error message, in characters.
-const SHOWN_CHARS_MAX: usize = 60;
+const EXCERPT_CHARS_MAX: usize = 60;
 
 /// A streaming EDN parser.
-pub(crate) struct Reader<R> {
+pub(crate) struct EdnReader<R> {
     source: R,
     /// The line of the next byte, counted from 1.
     pub(crate) line: u64,
@@ -30,53 +30,53 @@ pub(crate) struct Reader<R> {
     /// Index of the current operation, for error messages. `None` before any are counted.
     pub(crate) operation: Option<u64>,
     /// Remaining size allowance of the current form, in bytes.
-    left: usize,
+    bytes_left: usize,
 }
 
 /// The next element of an EDN stream.
-pub(crate) enum Item {
-    Form(Form),
+pub(crate) enum EdnItem {
+    Form(EdnForm),
     /// The expected closing bracket.
     Close,
-    End,
+    Eof,
 }
 
-impl<R: BufRead> Reader<R> {
+impl<R: BufRead> EdnReader<R> {
     /// Creates a reader for a source whose first line has the number `line`.
-    pub(crate) fn new(source: R, line: u64) -> Reader<R> {
-        Reader { source, line, column: 1, operation: None, left: LINE_BYTES_MAX }
+    pub(crate) fn new(source: R, line: u64) -> EdnReader<R> {
+        EdnReader { source, line, column: 1, operation: None, bytes_left: LINE_BYTES_MAX }
     }
 
     /// Resets the size limit for a new top-level form.
-    pub(crate) fn renew_bound(&mut self) {
-        self.left = LINE_BYTES_MAX;
+    pub(crate) fn reset_size_limit(&mut self) {
+        self.bytes_left = LINE_BYTES_MAX;
     }
 
     /// Creates an error located at the next byte.
-    pub(crate) fn error(&self, kind: ReadErrorKind) -> ReadError {
+    pub(crate) fn error(&self, kind: ReadErrorKind) -> HistoryReadError {
         self.error_at((self.line, self.column), kind)
     }
 
-    fn error_at(&self, (line, column): (u64, usize), kind: ReadErrorKind) -> ReadError {
-        ReadError { line, column: Some(column), operation: self.operation, kind }
+    fn error_at(&self, (line, column): (u64, usize), kind: ReadErrorKind) -> HistoryReadError {
+        HistoryReadError { line, column: Some(column), operation: self.operation, kind }
     }
 
-    fn edn(&self, message: impl Into<String>) -> ReadError {
+    fn syntax_error(&self, message: impl Into<String>) -> HistoryReadError {
         self.error(ReadErrorKind::Edn(message.into()))
     }
 
-    fn edn_at(&self, place: (u64, usize), message: impl Into<String>) -> ReadError {
-        self.error_at(place, ReadErrorKind::Edn(message.into()))
+    fn syntax_error_at(&self, start: (u64, usize), message: impl Into<String>) -> HistoryReadError {
+        self.error_at(start, ReadErrorKind::Edn(message.into()))
     }
 
     /// Returns the next byte without consuming it.
-    pub(crate) fn peek(&mut self) -> Result<Option<u8>, ReadError> {
+    pub(crate) fn peek(&mut self) -> Result<Option<u8>, HistoryReadError> {
         loop {
             match self.source.fill_buf() {
                 Ok(bytes) => return Ok(bytes.first().copied()),
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    return Err(ReadError {
+                    return Err(HistoryReadError {
                         line: self.line,
                         column: Some(self.column),
                         operation: self.operation,
@@ -88,8 +88,8 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Consumes `byte`, which was just peeked, and updates the position and the size allowance.
-    pub(crate) fn bump(&mut self, byte: u8) -> Result<(), ReadError> {
-        self.left = match self.left.checked_sub(1) {
+    pub(crate) fn bump(&mut self, byte: u8) -> Result<(), HistoryReadError> {
+        self.bytes_left = match self.bytes_left.checked_sub(1) {
             Some(left) => left,
             None => {
                 return Err(self.error(ReadErrorKind::OperationTooLong { limit: LINE_BYTES_MAX }));
@@ -106,105 +106,115 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Returns the buffered bytes without consuming them.
-    pub(crate) fn at_hand(&mut self) -> &[u8] {
+    pub(crate) fn buffered(&mut self) -> &[u8] {
         // Ignore I/O errors here; the next `peek` reports them.
         self.source.fill_buf().unwrap_or_default()
     }
 
     /// Consumes `n_bytes` buffered bytes, which must not contain a newline.
-    pub(crate) fn step_over(&mut self, bytes: usize) {
-        self.source.consume(bytes);
-        self.column += bytes;
+    pub(crate) fn advance(&mut self, n_bytes: usize) {
+        self.source.consume(n_bytes);
+        self.column += n_bytes;
     }
 
     /// Skips white space, commas and comments, and peeks at the next byte. Skipped bytes are not
     /// stored, so they do not count towards the size limit.
-    pub(crate) fn skip_blank(&mut self) -> Result<Option<u8>, ReadError> {
-        let left = self.left;
+    pub(crate) fn skip_blank(&mut self) -> Result<Option<u8>, HistoryReadError> {
+        let left = self.bytes_left;
         let mut comment = false;
         while let Some(byte) = self.peek()? {
             comment = byte != b'\n' && (comment || byte == b';');
             if !comment && !is_blank(byte) {
-                self.left = left;
+                self.bytes_left = left;
                 return Ok(Some(byte));
             }
-            self.left = left.max(1);
+            self.bytes_left = left.max(1);
             self.bump(byte)?;
         }
-        self.left = left;
+        self.bytes_left = left;
         Ok(None)
     }
 
     /// Reads the next form, the closing bracket `closer`, or the end of the file.
-    pub(crate) fn item(&mut self, closer: Option<u8>, depth: usize) -> Result<Item, ReadError> {
+    pub(crate) fn read_item(
+        &mut self,
+        closer: Option<u8>,
+        depth: usize,
+    ) -> Result<EdnItem, HistoryReadError> {
         loop {
-            let Some(byte) = self.skip_blank()? else { return Ok(Item::End) };
+            let Some(byte) = self.skip_blank()? else { return Ok(EdnItem::Eof) };
             if closer == Some(byte) {
                 self.bump(byte)?;
-                return Ok(Item::Close);
+                return Ok(EdnItem::Close);
             }
             if depth > DEPTH_MAX {
-                return Err(self.edn(format!("forms are nested more than {DEPTH_MAX} levels deep")));
+                return Err(self
+                    .syntax_error(format!("forms are nested more than {DEPTH_MAX} levels deep")));
             }
-            if let Some(form) = self.form(byte, depth)? {
-                return Ok(Item::Form(form));
+            if let Some(form) = self.read_form(byte, depth)? {
+                return Ok(EdnItem::Form(form));
             }
         }
     }
 
     /// Reads a mandatory form. `after` names the preceding syntax for the error message.
-    fn required(&mut self, after: &str, depth: usize) -> Result<Form, ReadError> {
-        match self.item(None, depth)? {
-            Item::Form(form) => Ok(form),
-            Item::Close | Item::End => {
-                Err(self.edn(format!("unexpected end of file after {after}")))
+    fn expect_form(&mut self, after: &str, depth: usize) -> Result<EdnForm, HistoryReadError> {
+        match self.read_item(None, depth)? {
+            EdnItem::Form(form) => Ok(form),
+            EdnItem::Close | EdnItem::Eof => {
+                Err(self.syntax_error(format!("unexpected end of file after {after}")))
             }
         }
     }
 
     /// Reads the form that starts with `byte`. Returns `None` if `#_` discards it.
-    fn form(&mut self, byte: u8, depth: usize) -> Result<Option<Form>, ReadError> {
-        let place = (self.line, self.column);
+    fn read_form(&mut self, byte: u8, depth: usize) -> Result<Option<EdnForm>, HistoryReadError> {
+        let start = (self.line, self.column);
         Ok(Some(match byte {
-            b'[' => Form::Vector(self.items(byte, b']', depth)?),
-            b'(' => Form::List(self.items(byte, b')', depth)?),
-            b'{' => Form::Map(self.pairs(depth)?),
+            b'[' => EdnForm::Vector(self.read_sequence(byte, b']', depth)?),
+            b'(' => EdnForm::List(self.read_sequence(byte, b')', depth)?),
+            b'{' => EdnForm::Map(self.read_map(depth)?),
             b']' | b')' | b'}' => {
-                return Err(self.edn(format!("unmatched `{}`", byte as char)));
+                return Err(self.syntax_error(format!("unmatched `{}`", byte as char)));
             }
             b'"' => {
                 self.bump(byte)?;
-                Form::Text(self.text(place)?)
+                EdnForm::Text(self.read_string(start)?)
             }
             b'\\' => {
                 self.bump(byte)?;
-                Form::Char(self.character(place)?)
+                EdnForm::Char(self.read_char(start)?)
             }
             b'^' => {
                 self.bump(byte)?;
-                self.required("metadata", depth + 1)?;
-                self.required("metadata", depth + 1)?
+                self.expect_form("metadata", depth + 1)?;
+                self.expect_form("metadata", depth + 1)?
             }
             b'#' => {
                 self.bump(byte)?;
-                return self.dispatch(place, depth);
+                return self.read_dispatch(start, depth);
             }
-            _ => self.atom(place)?,
+            _ => self.read_atom(start)?,
         }))
     }
 
-    fn items(&mut self, opener: u8, closer: u8, depth: usize) -> Result<Vec<Form>, ReadError> {
-        let place = (self.line, self.column);
+    fn read_sequence(
+        &mut self,
+        opener: u8,
+        closer: u8,
+        depth: usize,
+    ) -> Result<Vec<EdnForm>, HistoryReadError> {
+        let start = (self.line, self.column);
         self.bump(opener)?;
         let mut items = Vec::new();
         loop {
-            match self.item(Some(closer), depth + 1)? {
-                Item::Form(form) => items.push(form),
-                Item::Close => return Ok(items),
-                Item::End => {
-                    let (line, column) = place;
+            match self.read_item(Some(closer), depth + 1)? {
+                EdnItem::Form(form) => items.push(form),
+                EdnItem::Close => return Ok(items),
+                EdnItem::Eof => {
+                    let (line, column) = start;
                     let opener = opener as char;
-                    return Err(self.edn(format!(
+                    return Err(self.syntax_error(format!(
                         "unexpected end of file: the `{opener}` at line {line}, column {column} \
                          is never closed"
                     )));
@@ -213,81 +223,95 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    fn pairs(&mut self, depth: usize) -> Result<Vec<(Form, Form)>, ReadError> {
-        let place = (self.line, self.column);
-        let mut items = self.items(b'{', b'}', depth)?.into_iter();
+    fn read_map(&mut self, depth: usize) -> Result<Vec<(EdnForm, EdnForm)>, HistoryReadError> {
+        let start = (self.line, self.column);
+        let mut items = self.read_sequence(b'{', b'}', depth)?.into_iter();
         let mut pairs = Vec::with_capacity(items.len() / 2);
         while let Some(key) = items.next() {
             match items.next() {
                 Some(value) => pairs.push((key, value)),
-                None => return Err(self.edn_at(place, "this map has a key without a value")),
+                None => {
+                    return Err(self.syntax_error_at(start, "this map has a key without a value"));
+                }
             }
         }
         Ok(pairs)
     }
 
     /// Reads the form after a `#` dispatch character.
-    fn dispatch(&mut self, place: (u64, usize), depth: usize) -> Result<Option<Form>, ReadError> {
+    fn read_dispatch(
+        &mut self,
+        start: (u64, usize),
+        depth: usize,
+    ) -> Result<Option<EdnForm>, HistoryReadError> {
         let Some(byte) = self.peek()? else {
-            return Err(self.edn("unexpected end of file after `#`"));
+            return Err(self.syntax_error("unexpected end of file after `#`"));
         };
         Ok(Some(match byte {
-            b'{' => Form::Set(self.items(byte, b'}', depth)?),
+            b'{' => EdnForm::Set(self.read_sequence(byte, b'}', depth)?),
             b'_' => {
                 self.bump(byte)?;
-                self.required("`#_`", depth + 1)?;
+                self.expect_form("`#_`", depth + 1)?;
                 return Ok(None);
             }
             b'^' => {
                 self.bump(byte)?;
-                self.required("metadata", depth + 1)?;
-                self.required("metadata", depth + 1)?
+                self.expect_form("metadata", depth + 1)?;
+                self.expect_form("metadata", depth + 1)?
             }
             b'"' => {
                 self.bump(byte)?;
-                Form::Regex(self.pattern(place)?)
+                EdnForm::Regex(self.read_regex(start)?)
             }
             b'#' => {
                 self.bump(byte)?;
-                let name = self.token()?;
-                Form::Float(match name.as_str() {
+                let name = self.read_token()?;
+                EdnForm::Float(match name.as_str() {
                     "Inf" => f64::INFINITY,
                     "-Inf" => f64::NEG_INFINITY,
                     "NaN" => f64::NAN,
                     other => {
-                        return Err(
-                            self.edn_at(place, format!("`##{}` is not a number", shown(other)))
-                        );
+                        return Err(self.syntax_error_at(
+                            start,
+                            format!("`##{}` is not a number", excerpt(other)),
+                        ));
                     }
                 })
             }
             b'\'' => {
                 self.bump(byte)?;
-                Form::Symbol(self.token()?)
+                EdnForm::Symbol(self.read_token()?)
             }
-            b':' => self.namespaced_map(place, depth)?,
+            b':' => self.read_namespaced_map(start, depth)?,
             _ => {
-                let tag = self.token()?;
+                let tag = self.read_token()?;
                 if !tag.starts_with(|first: char| first.is_alphabetic()) {
-                    return Err(
-                        self.edn_at(place, format!("`#{}` is not a valid tag", shown(&tag)))
-                    );
+                    return Err(self.syntax_error_at(
+                        start,
+                        format!("`#{}` is not a valid tag", excerpt(&tag)),
+                    ));
                 }
-                Form::Tagged(tag, Box::new(self.required("a tag", depth + 1)?))
+                EdnForm::Tagged(tag, Box::new(self.expect_form("a tag", depth + 1)?))
             }
         }))
     }
 
     /// Reads `#:ns{:a 1}` as `{:ns/a 1}`. The key `:_/a` becomes `:a`.
-    fn namespaced_map(&mut self, place: (u64, usize), depth: usize) -> Result<Form, ReadError> {
-        let namespace = self.token()?;
+    fn read_namespaced_map(
+        &mut self,
+        start: (u64, usize),
+        depth: usize,
+    ) -> Result<EdnForm, HistoryReadError> {
+        let namespace = self.read_token()?;
         let namespace = namespace.trim_start_matches(':');
         if self.skip_blank()? != Some(b'{') {
-            return Err(self.edn_at(place, "a `#:namespace` prefix must be followed by a map"));
+            return Err(
+                self.syntax_error_at(start, "a `#:namespace` prefix must be followed by a map")
+            );
         }
-        let mut pairs = self.pairs(depth)?;
+        let mut pairs = self.read_map(depth)?;
         for (key, _) in &mut pairs {
-            if let Form::Keyword(name) | Form::Symbol(name) = key {
+            if let EdnForm::Keyword(name) | EdnForm::Symbol(name) = key {
                 if let Some(plain) = name.strip_prefix("_/") {
                     *name = plain.to_owned();
                 } else if !name.contains('/') {
@@ -295,12 +319,12 @@ impl<R: BufRead> Reader<R> {
                 }
             }
         }
-        Ok(Form::Map(pairs))
+        Ok(EdnForm::Map(pairs))
     }
 }
 
-fn shown(text: &str) -> String {
-    visible(text, SHOWN_CHARS_MAX)
+fn excerpt(text: &str) -> String {
+    printable(text, EXCERPT_CHARS_MAX)
 }
 
 fn is_blank(byte: u8) -> bool {

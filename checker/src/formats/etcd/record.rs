@@ -9,30 +9,30 @@ use serde_json::{Value, json};
 /// A line of `operations.json`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Record {
+pub(super) struct EtcdRecord {
     pub(super) client_id: u64,
-    pub(super) input: Request,
+    pub(super) input: EtcdRequest,
     pub(super) call: u64,
-    pub(super) output: Response,
+    pub(super) output: EtcdResponse,
     #[serde(rename = "Return")]
     pub(super) returned: u64,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Request {
+pub(super) struct EtcdRequest {
     #[serde(rename = "Type")]
     pub(super) kind: String,
     #[serde(default)]
-    pub(super) range: Option<Range>,
+    pub(super) range: Option<RangeRequest>,
     #[serde(default)]
-    pub(super) txn: Option<Txn>,
+    pub(super) txn: Option<EtcdTxn>,
     #[serde(default)]
-    pub(super) lease_revoke: Option<Lease>,
+    pub(super) lease_revoke: Option<LeaseRevokeRequest>,
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Lease {
+pub(super) struct LeaseRevokeRequest {
     #[serde(rename = "LeaseID")]
     pub(super) id: i64,
 }
@@ -40,7 +40,7 @@ pub(super) struct Lease {
 /// A read of the keys in `start..end`, or of `start` alone if `end` is empty.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Range {
+pub(super) struct RangeRequest {
     pub(super) start: String,
     pub(super) end: String,
     pub(super) keys_only: bool,
@@ -50,16 +50,16 @@ pub(super) struct Range {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Txn {
-    pub(super) conditions: Option<Vec<Condition>>,
-    pub(super) operations_on_success: Option<Vec<Step>>,
-    pub(super) operations_on_failure: Option<Vec<Step>>,
+pub(super) struct EtcdTxn {
+    pub(super) conditions: Option<Vec<EtcdCondition>>,
+    pub(super) operations_on_success: Option<Vec<EtcdOperation>>,
+    pub(super) operations_on_failure: Option<Vec<EtcdOperation>>,
 }
 
 /// A transaction's condition on a key's last revision or version. 0 means that the key is absent.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Condition {
+pub(super) struct EtcdCondition {
     pub(super) key: String,
     #[serde(default)]
     pub(super) expected_revision: i64,
@@ -69,39 +69,39 @@ pub(super) struct Condition {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Step {
+pub(super) struct EtcdOperation {
     #[serde(rename = "Type")]
     pub(super) kind: String,
     #[serde(default)]
-    pub(super) range: Range,
+    pub(super) range: RangeRequest,
     #[serde(default)]
-    pub(super) put: Put,
+    pub(super) put: PutRequest,
     #[serde(default)]
-    pub(super) delete: Delete,
+    pub(super) delete: DeleteRequest,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Put {
+pub(super) struct PutRequest {
     pub(super) key: String,
-    pub(super) value: Text,
+    pub(super) value: ValueOrHash,
     #[serde(rename = "LeaseID")]
     pub(super) lease: i64,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Delete {
+pub(super) struct DeleteRequest {
     pub(super) key: String,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Response {
+pub(super) struct EtcdResponse {
     #[serde(default)]
-    pub(super) txn: Option<TxnResult>,
+    pub(super) txn: Option<EtcdTxnResponse>,
     #[serde(default)]
-    pub(super) range: Option<Found>,
+    pub(super) range: Option<RangeResponse>,
     /// The store's latest revision at the time of the response.
     #[serde(default)]
     pub(super) revision: i64,
@@ -116,17 +116,17 @@ pub(super) struct Response {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct TxnResult {
+pub(super) struct EtcdTxnResponse {
     pub(super) failure: bool,
-    pub(super) results: Option<Vec<Found>>,
+    pub(super) results: Option<Vec<RangeResponse>>,
 }
 
 /// The key-value pairs that a range read returned.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Found {
+pub(super) struct RangeResponse {
     #[serde(rename = "KVs")]
-    pub(super) pairs: Option<Vec<Pair>>,
+    pub(super) pairs: Option<Vec<EtcdKeyValue>>,
     /// Number of keys in the range, including those past the limit.
     #[serde(rename = "Count")]
     pub(super) count: usize,
@@ -134,10 +134,10 @@ pub(super) struct Found {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Pair {
+pub(super) struct EtcdKeyValue {
     pub(super) key: String,
     #[serde(default)]
-    pub(super) value: Text,
+    pub(super) value: ValueOrHash,
     #[serde(default)]
     pub(super) mod_revision: i64,
 }
@@ -145,7 +145,7 @@ pub(super) struct Pair {
 /// An etcd value, or its hash if it is long.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-pub(super) struct Text {
+pub(super) struct ValueOrHash {
     value: String,
     hash: u32,
 }
@@ -153,9 +153,9 @@ pub(super) struct Text {
 /// Length from which responses carry only a value's hash, while requests may carry the value.
 const HASHED_BYTES: usize = 20;
 
-impl Text {
+impl ValueOrHash {
     /// Returns the value as JSON. A long value and its hash give the same result.
-    pub(super) fn json(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         if self.value.len() < HASHED_BYTES && self.hash == 0 {
             return self.value.as_str().into();
         }

@@ -3,21 +3,21 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::record::Text;
-use crate::history::feeds::Feeds;
+use super::record::ValueOrHash;
+use crate::history::feeds::ChangeFeeds;
 
 /// One etcd watch request with all of its responses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Watch {
-    request: Request,
-    responses: Option<Vec<Response>>,
+pub(super) struct EtcdWatch {
+    request: WatchRequest,
+    responses: Option<Vec<WatchResponse>>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 #[derive(Default)]
-struct Request {
+struct WatchRequest {
     key: String,
     /// The start revision; 0 means the next change.
     revision: i64,
@@ -26,9 +26,9 @@ struct Request {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Response {
+struct WatchResponse {
     #[serde(default)]
-    events: Option<Vec<Event>>,
+    events: Option<Vec<EtcdWatchEvent>>,
     #[serde(default)]
     is_progress_notify: bool,
     revision: i64,
@@ -38,50 +38,52 @@ struct Response {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Event {
+struct EtcdWatchEvent {
     #[serde(rename = "Type")]
     kind: String,
     key: String,
     #[serde(default)]
-    value: Text,
+    value: ValueOrHash,
     revision: i64,
 }
 
-impl Event {
-    fn json(&self) -> Value {
-        let value = if self.kind == "delete-operation" { Value::Null } else { self.value.json() };
+impl EtcdWatchEvent {
+    fn to_json(&self) -> Value {
+        let value =
+            if self.kind == "delete-operation" { Value::Null } else { self.value.to_json() };
         json!({ "key": self.key, "value": value, "revision": self.revision })
     }
 }
 
-impl Watch {
+impl EtcdWatch {
     /// Adds this watch to `feeds` as process `watch {number}`, attributing all its items to `line`.
-    pub(super) fn add_to(&self, feeds: &mut Feeds, number: usize, line: u64) {
-        let mut say = |time: u64, fields: Value| {
-            let mut said =
+    pub(super) fn add_to(&self, feeds: &mut ChangeFeeds, number: usize, line: u64) {
+        let mut emit = |time: u64, fields: Value| {
+            let mut object =
                 json!({ "time": time, "type": "feed", "process": format!("watch {number}") });
-            if let (Value::Object(said), Value::Object(fields)) = (&mut said, fields) {
-                said.extend(fields);
+            if let (Value::Object(object), Value::Object(fields)) = (&mut object, fields) {
+                object.extend(fields);
             }
-            let taken = feeds.take(said.to_string().as_bytes(), line);
-            debug_assert!(matches!(taken, Ok(true)), "{taken:?}");
+            let added = feeds.try_add_line(object.to_string().as_bytes(), line);
+            debug_assert!(matches!(added, Ok(true)), "{added:?}");
         };
-        let Request { key, revision, with_prefix } = &self.request;
+        let WatchRequest { key, revision, with_prefix } = &self.request;
         let responses = self.responses.iter().flatten();
-        let began = responses.clone().next().map_or(0, |first| first.time);
+        let start_ns = responses.clone().next().map_or(0, |first| first.time);
         let name = if *with_prefix { "prefix" } else { "key" };
         let from = (*revision > 0).then_some(*revision);
-        say(began, json!({ "f": "watch", name: key, "from": from }));
+        emit(start_ns, json!({ "f": "watch", name: key, "from": from }));
         // The file has no opening time, but the watch must have been open at its first response.
         if self.responses.iter().flatten().next().is_some() {
-            say(began, json!({ "opened": {} }));
+            emit(start_ns, json!({ "opened": {} }));
         }
         for response in responses {
-            let events: Vec<Value> = response.events.iter().flatten().map(Event::json).collect();
+            let events: Vec<Value> =
+                response.events.iter().flatten().map(EtcdWatchEvent::to_json).collect();
             if !events.is_empty() {
-                say(response.time, json!({ "events": events }));
+                emit(response.time, json!({ "events": events }));
             } else if response.is_progress_notify {
-                say(response.time, json!({ "bookmark": response.revision }));
+                emit(response.time, json!({ "bookmark": response.revision }));
             }
         }
     }

@@ -5,33 +5,33 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashSet;
 
-use super::transactions::{TXN, rewritten};
-use super::{Given, at_line};
-use crate::formats::Format;
-use crate::formats::edn::Form;
-use crate::formats::edn::json::{form_of, json_of};
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::micro_operations::{Part, steps};
-use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
+use super::transactions::{TXN, rewrite_micro_ops};
+use super::{InterpretContext, error_at_line};
+use crate::formats::HistoryFormat;
+use crate::formats::edn::EdnForm;
+use crate::formats::edn::json::{form_to_json, json_to_form};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::micro_operations::{MicroOpKind, parse_micro_ops};
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallId};
 use crate::history::value_text::REAL_NULL;
 use crate::history::values::{DEPTH_MAX, ValueId};
 use crate::history::{History, replace_nulls};
 
 /// Functions besides read, write and cas that a register history may contain.
-const OF_REGISTERS: [&str; 2] = [TXN, "append"];
+const REGISTER_FUNCTIONS: [&str; 2] = [TXN, "append"];
 
 /// The keys that are appended to. They always start empty, whatever the initial value is.
 #[derive(Default)]
-pub(super) struct Appended {
+pub(super) struct AppendedKeys {
     /// Keys of single-key `append` operations.
     pub(super) keys: FxHashSet<Option<KeyId>>,
     /// Keys that transactions append to, as JSON text.
-    pub(super) of_txn: FxHashSet<String>,
+    pub(super) txn_keys: FxHashSet<String>,
 }
 
-impl Appended {
-    pub(super) fn of(history: &History) -> Appended {
-        let mut appended = Appended::default();
+impl AppendedKeys {
+    pub(super) fn from_history(history: &History) -> AppendedKeys {
+        let mut appended = AppendedKeys::default();
         if [TXN, "append"].into_iter().all(|f| history.functions.find(f).is_none()) {
             return appended;
         }
@@ -40,10 +40,11 @@ impl Appended {
                 "append" => drop(appended.keys.insert(operation.key)),
                 TXN => {
                     let text = history.value(operation.argument);
-                    let parts = steps(&text).unwrap_or_default().into_iter();
-                    let keys =
-                        parts.filter(|[f, ..]| is_append(f)).map(|[_, key, _]| key.to_owned());
-                    appended.of_txn.extend(keys);
+                    let parts = parse_micro_ops(&text).unwrap_or_default().into_iter();
+                    let keys = parts
+                        .filter(|[f, ..]| is_append_micro_op(f))
+                        .map(|[_, key, _]| key.to_owned());
+                    appended.txn_keys.extend(keys);
                 }
                 _ => {}
             }
@@ -52,17 +53,17 @@ impl Appended {
     }
 
     /// Returns whether some operation uses a key that is never appended to.
-    fn leaves_a_register(&self, history: &History) -> bool {
+    fn has_plain_register(&self, history: &History) -> bool {
         history.operations.iter().any(|operation| {
-            let of_txn = || {
+            let txn_has_register = || {
                 let text = history.value(operation.argument);
-                steps(&text)
+                parse_micro_ops(&text)
                     .unwrap_or_default()
                     .iter()
-                    .any(|[_, key, _]| !self.of_txn.contains(*key))
+                    .any(|[_, key, _]| !self.txn_keys.contains(*key))
             };
             match history.function(operation) {
-                TXN => of_txn(),
+                TXN => txn_has_register(),
                 _ => !self.keys.contains(&operation.key),
             }
         })
@@ -73,33 +74,39 @@ impl Appended {
 ///
 /// # Errors
 /// If the history has non-register operations, or every key is appended to.
-pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<String>, ReadError> {
-    let told = given.options.initial.as_ref().map(|initial| match &initial.0 {
-        Form::Symbol(text) if text == "null" => "null".to_owned(),
+pub(super) fn apply_initial_value(
+    history: &mut History,
+    context: InterpretContext<'_>,
+) -> Result<Option<String>, HistoryReadError> {
+    let requested = context.options.initial.as_ref().map(|initial| match &initial.0 {
+        EdnForm::Symbol(text) if text == "null" => "null".to_owned(),
         // The shell strips the quotes from a string, so it is parsed as a symbol.
-        Form::Symbol(text) => json_of(&Form::Text(text.clone())),
-        other => json_of(other),
+        EdnForm::Symbol(text) => form_to_json(&EdnForm::Text(text.clone())),
+        other => form_to_json(other),
     });
     // Porcupine's stores hold an empty string before any write.
-    let of_format = || (given.format == Format::PorcupineKv).then(|| "\"\"".to_owned());
-    let Some(initial) = told.clone().or_else(of_format).filter(|initial| initial != "null") else {
-        begin_empty(history);
+    let format_default =
+        || (context.format == HistoryFormat::PorcupineKv).then(|| "\"\"".to_owned());
+    let Some(initial) =
+        requested.clone().or_else(format_default).filter(|initial| initial != "null")
+    else {
+        normalize_empty_appends(history);
         return Ok(None);
     };
-    if let Some(counted) = told
+    if let Some(counted) = requested
         .as_ref()
-        .and_then(|told| told.parse().ok())
-        .and_then(|first| with_count(history, first))
+        .and_then(|requested| requested.parse().ok())
+        .and_then(|first| with_initial_count(history, first))
     {
         *history = counted;
         return Ok(None);
     }
-    if told.is_some() {
-        check(history, &initial)?;
+    if requested.is_some() {
+        check_initial_applies(history, &initial)?;
     }
-    let nulls = nulls_of(given.format);
-    let n_dropped = begin_with(history, &initial, nulls)?;
-    Ok((n_dropped > 0 && told.is_some()).then(|| {
+    let nulls = null_read_semantics(context.format);
+    let n_dropped = rewrite_for_initial(history, &initial, nulls)?;
+    Ok((n_dropped > 0 && requested.is_some()).then(|| {
         let reads = if n_dropped == 1 {
             "1 read of nil was"
         } else {
@@ -113,28 +120,28 @@ pub(super) fn apply(history: &mut History, given: Given<'_>) -> Result<Option<St
 }
 
 /// Functions of counters, which accept an initial value too.
-pub(super) const OF_COUNTERS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
+pub(super) const COUNTER_FUNCTIONS: [&str; 5] = ["add", "inc", "dec", "increment", "decrement"];
 
-fn is_of_counters(history: &History) -> bool {
-    let of_counter = |operation: &Operation| match operation.f {
-        Function::Read => operation
+fn has_only_counter_operations(history: &History) -> bool {
+    let is_counter_operation = |operation: &Operation| match operation.f {
+        OpFunction::Read => operation
             .observed()
             .is_none_or(|seen| seen == ValueId::NULL || seen.integer().is_some()),
-        Function::Other(_) => OF_COUNTERS.contains(&history.function(operation)),
-        Function::Write | Function::Cas => false,
+        OpFunction::Other(_) => COUNTER_FUNCTIONS.contains(&history.function(operation)),
+        OpFunction::Write | OpFunction::Cas => false,
     };
-    !history.functions.is_empty() && history.operations.iter().all(of_counter)
+    !history.functions.is_empty() && history.operations.iter().all(is_counter_operation)
 }
 
 /// Returns the history with every counter starting at `first`, by prepending an addition. Returns
 /// `None` if the history has non-counter operations.
-pub fn with_count(history: &History, first: i64) -> Option<History> {
-    if !is_of_counters(history) {
+pub fn with_initial_count(history: &History, first: i64) -> Option<History> {
+    if !has_only_counter_operations(history) {
         return None;
     }
     let mut history = history.clone();
     let add = SmallId::new(history.functions.intern("add"))?;
-    let argument = ValueId::of_integer(first)?;
+    let argument = ValueId::from_integer(first)?;
     let process =
         history.operations.iter().map(|operation| operation.process).max()?.checked_add(1)?;
     let keys: BTreeSet<Option<KeyId>> =
@@ -147,7 +154,7 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
         // The synthetic addition returns no counter value.
         observed: ValueId::NULL,
         key,
-        f: Function::Other(add),
+        f: OpFunction::Other(add),
         outcome: Outcome::Ok,
         ..history.operations[0]
     });
@@ -155,12 +162,12 @@ pub fn with_count(history: &History, first: i64) -> Option<History> {
     for addition in &additions {
         history.process_names.insert(addition.process, "(initial value)".into());
     }
-    insert(&mut history, additions);
+    prepend_operations(&mut history, additions);
     Some(history)
 }
 
 /// Inserts `operations` at the start of the history, and shifts the indices of ambiguous ones.
-pub(super) fn insert(history: &mut History, operations: Vec<Operation>) {
+pub(super) fn prepend_operations(history: &mut History, operations: Vec<Operation>) {
     for doubt in &mut history.doubts {
         doubt.place += operations.len();
     }
@@ -169,23 +176,25 @@ pub(super) fn insert(history: &mut History, operations: Vec<Operation>) {
 
 /// The meaning of a read of null when registers have a non-null initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Nulls {
+pub enum NullReadSemantics {
     /// The register held null.
     Seen,
     /// The read is ignored, as Knossos' registers always allow a read of nil.
     Unsaid,
 }
 
-pub(super) fn nulls_of(format: Format) -> Nulls {
+pub(super) fn null_read_semantics(format: HistoryFormat) -> NullReadSemantics {
     match format {
-        Format::Edn | Format::PorcupineKv | Format::JepsenLog => Nulls::Unsaid,
-        _ => Nulls::Seen,
+        HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog => {
+            NullReadSemantics::Unsaid
+        }
+        _ => NullReadSemantics::Seen,
     }
 }
 
 /// Treats `""` as null on keys that are appended to, since stores report an empty key either way.
-fn begin_empty(history: &mut History) {
-    let appended = Appended::of(history).keys;
+fn normalize_empty_appends(history: &mut History) {
+    let appended = AppendedKeys::from_history(history).keys;
     let Ok(empty) = history.values.intern("\"\"") else { return };
     if appended.is_empty() {
         return;
@@ -196,14 +205,14 @@ fn begin_empty(history: &mut History) {
     if !history
         .operations
         .iter()
-        .any(|operation| operation.f == Function::Read && is_null(operation))
+        .any(|operation| operation.f == OpFunction::Read && is_null(operation))
     {
         history.initial = Some("\"\"".into());
     }
-    let of_appended =
+    let on_appended =
         history.operations.iter_mut().filter(|operation| appended.contains(&operation.key));
     for operation in
-        of_appended.filter(|operation| matches!(operation.f, Function::Read | Function::Write))
+        on_appended.filter(|operation| matches!(operation.f, OpFunction::Read | OpFunction::Write))
     {
         for value in [&mut operation.argument, &mut operation.observed] {
             if *value == empty {
@@ -215,16 +224,16 @@ fn begin_empty(history: &mut History) {
 
 /// Returns the history with registers starting at `initial` instead of null, or `None` if an
 /// initial value does not apply to it.
-pub fn with_initial(history: &History, initial: &str, nulls: Nulls) -> Option<History> {
+pub fn with_initial(history: &History, initial: &str, nulls: NullReadSemantics) -> Option<History> {
     let mut history = history.clone();
-    check(&history, initial).ok()?;
-    begin_with(&mut history, initial, nulls).ok()?;
+    check_initial_applies(&history, initial).ok()?;
+    rewrite_for_initial(&mut history, initial, nulls).ok()?;
     Some(history)
 }
 
 /// Returns the shell-quoted `--init` option that sets this initial value.
 pub fn flag(initial: &str) -> String {
-    let text = form_of(initial).to_string();
+    let text = json_to_form(initial).to_string();
     if text.chars().all(|character| character.is_ascii_alphanumeric() || "-_.:".contains(character))
     {
         format!("--init {text}")
@@ -233,34 +242,42 @@ pub fn flag(initial: &str) -> String {
     }
 }
 
-fn is_append(f: &str) -> bool {
-    Part::of(f) == Some(Part::Append)
+fn is_append_micro_op(f: &str) -> bool {
+    MicroOpKind::from_json(f) == Some(MicroOpKind::Append)
 }
 
-pub(super) fn is_read(f: &str) -> bool {
-    Part::of(f) == Some(Part::Read)
+pub(super) fn is_read_micro_op(f: &str) -> bool {
+    MicroOpKind::from_json(f) == Some(MicroOpKind::Read)
 }
 
 /// Rewrites all values so that null represents `initial`. Returns the number of null reads dropped.
-fn begin_with(history: &mut History, initial: &str, nulls: Nulls) -> Result<usize, ReadError> {
+fn rewrite_for_initial(
+    history: &mut History,
+    initial: &str,
+    nulls: NullReadSemantics,
+) -> Result<usize, HistoryReadError> {
     let mut n_dropped = 0;
-    let too_deep = |_| at_line(1, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
-    let values = Beginning {
+    let too_deep = |_| error_at_line(1, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
+    let rewriter = InitialValueRewriter {
         initial: history.values.intern(initial).map_err(too_deep)?,
         null: history.values.intern(REAL_NULL).map_err(too_deep)?,
         json: initial.to_owned(),
         // An initial `""` applies to appended keys too, so none are exempt.
-        appended: if initial == "\"\"" { Appended::default() } else { Appended::of(history) },
+        appended: if initial == "\"\"" {
+            AppendedKeys::default()
+        } else {
+            AppendedKeys::from_history(history)
+        },
     };
     let txn = history.functions.find(TXN);
-    for place in 0..history.operations.len() {
-        let mut operation = history.operations[place];
-        if values.appended.keys.contains(&operation.key) {
+    for index in 0..history.operations.len() {
+        let mut operation = history.operations[index];
+        if rewriter.appended.keys.contains(&operation.key) {
             continue;
         }
         match operation.f {
-            Function::Read
-                if nulls == Nulls::Unsaid
+            OpFunction::Read
+                if nulls == NullReadSemantics::Unsaid
                     && operation.outcome == Outcome::Ok
                     && operation.observed() == Some(ValueId::NULL) =>
             {
@@ -269,45 +286,45 @@ fn begin_with(history: &mut History, initial: &str, nulls: Nulls) -> Result<usiz
                 operation.observed = ValueId::NONE;
                 operation.error_kind = SmallId::new(history.error_kinds.intern("nil"));
             }
-            Function::Read => {
+            OpFunction::Read => {
                 if let Some(observed) = operation.observed() {
-                    operation.observed = values.of(history, observed, false);
+                    operation.observed = rewriter.rewrite_value(history, observed, false);
                 }
             }
-            Function::Write | Function::Cas => {
-                let is_cas = operation.f == Function::Cas;
-                operation.argument = values.of(history, operation.argument, is_cas);
+            OpFunction::Write | OpFunction::Cas => {
+                let is_cas = operation.f == OpFunction::Cas;
+                operation.argument = rewriter.rewrite_value(history, operation.argument, is_cas);
                 if let Some(observed) = operation.observed() {
                     // A failed compare-and-set observes the register's value, not a pair.
                     let is_pair = is_cas && operation.outcome == Outcome::Ok;
-                    operation.observed = values.of(history, observed, is_pair);
+                    operation.observed = rewriter.rewrite_value(history, observed, is_pair);
                 }
             }
-            Function::Other(name) if Some(name.index()) == txn => {
-                values.transaction(history, &mut operation)
+            OpFunction::Other(name) if Some(name.index()) == txn => {
+                rewriter.rewrite_transaction(history, &mut operation)
             }
-            Function::Other(_) => {}
+            OpFunction::Other(_) => {}
         }
-        history.operations[place] = operation;
+        history.operations[index] = operation;
     }
-    history.initial = Some(values.json.into());
+    history.initial = Some(rewriter.json.into());
     Ok(n_dropped)
 }
 
-fn check(history: &History, initial: &str) -> Result<(), ReadError> {
-    let refused = |message: String| Err(at_line(1, ReadErrorKind::Meaning(message)));
-    if let Some(other) = history.functions.iter().find(|name| !OF_REGISTERS.contains(name)) {
-        return refused(format!(
+fn check_initial_applies(history: &History, initial: &str) -> Result<(), HistoryReadError> {
+    let reject = |message: String| Err(error_at_line(1, ReadErrorKind::Meaning(message)));
+    if let Some(other) = history.functions.iter().find(|name| !REGISTER_FUNCTIONS.contains(name)) {
+        return reject(format!(
             "`--init` sets the initial value of registers, but this history contains `{}`, which \
              is not a register operation",
-            crate::escape::visible(other, 40)
+            crate::escape::printable(other, 40)
         ));
     }
     if initial != "\"\""
         && !history.operations.is_empty()
-        && !Appended::of(history).leaves_a_register(history)
+        && !AppendedKeys::from_history(history).has_plain_register(history)
     {
-        return refused(
+        return reject(
             "`--init` sets the initial value of registers, but every key in this history is \
              appended to, and such keys always start empty"
                 .to_owned(),
@@ -316,24 +333,26 @@ fn check(history: &History, initial: &str) -> Result<(), ReadError> {
     Ok(())
 }
 
-struct Beginning {
+struct InitialValueRewriter {
     initial: ValueId,
     null: ValueId,
     json: String,
-    appended: Appended,
+    appended: AppendedKeys,
 }
 
-impl Beginning {
-    fn of(&self, history: &mut History, value: ValueId, is_pair: bool) -> ValueId {
+impl InitialValueRewriter {
+    fn rewrite_value(&self, history: &mut History, value: ValueId, is_pair: bool) -> ValueId {
         match history.values.pair(value) {
             Some((expected, new)) if is_pair => {
-                let (expected, new) =
-                    (self.of(history, expected, false), self.of(history, new, false));
-                history.values.pair_of(expected, new)
+                let (expected, new) = (
+                    self.rewrite_value(history, expected, false),
+                    self.rewrite_value(history, new, false),
+                );
+                history.values.intern_pair(expected, new)
             }
             _ if value == self.initial => ValueId::NULL,
             _ if value == ValueId::NULL => self.null,
-            _ if value.is_by_itself() => value,
+            _ if value.is_inline() => value,
             _ => {
                 // A null nested in a value is not the initial value, and must not be displayed as
                 // it.
@@ -344,7 +363,7 @@ impl Beginning {
     }
 
     /// Rewrites a transaction's written values and read results. The arguments of reads stay null.
-    fn transaction(&self, history: &mut History, operation: &mut Operation) {
+    fn rewrite_transaction(&self, history: &mut History, operation: &mut Operation) {
         let value = |json: &str| match json {
             "null" => REAL_NULL.to_owned(),
             json if json == self.json => "null".to_owned(),
@@ -352,20 +371,20 @@ impl Beginning {
         };
         // Increments, deletes and appended keys do not depend on the initial value.
         let is_kept = |f: &str, key: &str| {
-            matches!(Part::of(f), Some(Part::Add | Part::Delete))
-                || self.appended.of_txn.contains(key)
+            matches!(MicroOpKind::from_json(f), Some(MicroOpKind::Add | MicroOpKind::Delete))
+                || self.appended.txn_keys.contains(key)
         };
-        operation.argument = rewritten(history, operation.argument, |[f, key, of]| {
-            match is_read(f) || is_kept(f, key) {
-                true => format!("[{f},{key},{of}]"),
-                false => format!("[{f},{key},{}]", value(of)),
+        operation.argument = rewrite_micro_ops(history, operation.argument, |[f, key, item]| {
+            match is_read_micro_op(f) || is_kept(f, key) {
+                true => format!("[{f},{key},{item}]"),
+                false => format!("[{f},{key},{}]", value(item)),
             }
         });
         if let Some(observed) = operation.observed().filter(|_| operation.outcome == Outcome::Ok) {
             operation.observed =
-                rewritten(history, observed, |[f, key, of]| match is_kept(f, key) {
-                    true => format!("[{f},{key},{of}]"),
-                    false => format!("[{f},{key},{}]", value(of)),
+                rewrite_micro_ops(history, observed, |[f, key, item]| match is_kept(f, key) {
+                    true => format!("[{f},{key},{item}]"),
+                    false => format!("[{f},{key},{}]", value(item)),
                 });
         }
     }

@@ -8,19 +8,19 @@
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use super::at_line;
-use crate::formats::Format;
-use crate::formats::edn::json::form_of;
-use crate::formats::keys::name_of;
+use super::error_at_line;
+use crate::formats::HistoryFormat;
+use crate::formats::edn::json::json_to_form;
+use crate::formats::keys::key_to_name;
 use crate::history::History;
-use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::micro_operations;
-use crate::history::operation::{Function, KeyId, Operation, Outcome};
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
 /// The evidence on whether a history's values are `[key value]` tuples.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tuples {
+pub(super) enum TupleEvidence {
     /// Some operation's value cannot be a tuple.
     No,
     /// A read names its key, which is conclusive.
@@ -28,82 +28,90 @@ pub(super) enum Tuples {
     /// Every operation's value looks like a tuple.
     Likely,
     /// Lock operations carry different names, which may identify either locks or owners.
-    Names,
+    LockNames,
 }
 
-impl Tuples {
-    pub(super) fn of(history: &History) -> Tuples {
+impl TupleEvidence {
+    pub(super) fn from_history(history: &History) -> TupleEvidence {
         let operations = &history.operations;
         if operations.is_empty() || operations.iter().any(|operation| operation.key.is_some()) {
-            return Tuples::No;
+            return TupleEvidence::No;
         }
         // A read may be invoked with only its key, or with nil. Other operations must then decide.
-        let is_short = |operation: &Operation| {
+        let is_bare_read = |operation: &Operation| {
             let seen = operation.observed().filter(|_| operation.outcome == Outcome::Ok);
             let names_key = |seen: ValueId| {
-                history.values.pair(seen).is_some_and(|(key, _)| can_be_a_key(history, key))
+                history.values.pair(seen).is_some_and(|(key, _)| can_be_key(history, key))
             };
-            operation.f == Function::Read
+            operation.f == OpFunction::Read
                 && match operation.argument {
                     ValueId::NULL => seen.is_none_or(names_key),
-                    argument => can_be_a_key(history, argument),
+                    argument => can_be_key(history, argument),
                 }
         };
-        let is_one = |operation: &Operation| is_tuple(history, operation) || is_short(operation);
-        if operations.iter().all(is_one) && operations.iter().any(|operation| !is_short(operation))
+        let fits_tuple =
+            |operation: &Operation| is_tuple(history, operation) || is_bare_read(operation);
+        if operations.iter().all(fits_tuple)
+            && operations.iter().any(|operation| !is_bare_read(operation))
         {
             let names_its_key = |operation: &Operation| {
                 let rest = history.values.pair(operation.argument).map(|(_, rest)| rest);
                 // Micro-operations such as `[:r 0 nil]` are conclusive too.
-                let has_steps = |rest| micro_operations::parts(&history.value(rest)).is_some();
+                let has_micro_ops =
+                    |rest| micro_operations::parse_known_micro_ops(&history.value(rest)).is_some();
                 match history.function(operation) {
-                    "read" => rest.is_some_and(|rest| is_nothing(history, rest) || has_steps(rest)),
-                    "txn" => rest.is_some_and(has_steps),
+                    "read" => rest
+                        .is_some_and(|rest| is_nil_argument(history, rest) || has_micro_ops(rest)),
+                    "txn" => rest.is_some_and(has_micro_ops),
                     _ => false,
                 }
             };
             if is_set_without_keys(history) {
-                return Tuples::No;
+                return TupleEvidence::No;
             }
-            return if operations.iter().any(names_its_key) { Tuples::Yes } else { Tuples::Likely };
+            return if operations.iter().any(names_its_key) {
+                TupleEvidence::Yes
+            } else {
+                TupleEvidence::Likely
+            };
         }
         let first = operations[0].argument;
         let all_named = operations.iter().all(|operation| {
-            is_of_lock(history, operation) && can_be_a_key(history, operation.argument)
+            is_lock_operation(history, operation) && can_be_key(history, operation.argument)
         });
         if all_named && operations.iter().any(|operation| operation.argument != first) {
-            Tuples::Names
+            TupleEvidence::LockNames
         } else {
-            Tuples::No
+            TupleEvidence::No
         }
     }
 
     /// Returns the possible answers to "are values tuples?", the more likely first.
-    pub(super) fn possible(self) -> &'static [bool] {
+    pub(super) fn candidates(self) -> &'static [bool] {
         match self {
-            Tuples::No => &[false],
-            Tuples::Yes => &[true],
-            Tuples::Likely => &[true, false],
-            Tuples::Names => &[false, true],
+            TupleEvidence::No => &[false],
+            TupleEvidence::Yes => &[true],
+            TupleEvidence::Likely => &[true, false],
+            TupleEvidence::LockNames => &[false, true],
         }
     }
 
     /// Returns a note for the user on the guess. If nothing looks like a tuple, only EDN gets a
     /// note, because its compare-and-set pairs could be tuples.
-    pub(super) fn note(self, format: Format) -> Option<String> {
+    pub(super) fn note(self, format: HistoryFormat) -> Option<String> {
         let note = match self {
-            Tuples::Yes | Tuples::Likely => {
+            TupleEvidence::Yes | TupleEvidence::Likely => {
                 "assuming that values are `[key value]` tuples, so each key is checked \
                  independently; pass `--independent no` if they are not"
             }
-            Tuples::Names => {
+            TupleEvidence::LockNames => {
                 "the values of `acquire` and `release` could be either lock names or lock owners"
             }
-            Tuples::No if format == Format::Edn => {
+            TupleEvidence::No if format == HistoryFormat::Edn => {
                 "assuming that values are not `[key value]` tuples, so all operations act on one \
                  object; pass `--independent yes` if they are tuples"
             }
-            Tuples::No => return None,
+            TupleEvidence::No => return None,
         };
         Some(note.to_owned())
     }
@@ -117,24 +125,24 @@ fn is_set_without_keys(history: &History) -> bool {
         json.starts_with('[') || json.starts_with("{\"set\":")
     };
     let is_plain_list = |seen: ValueId| {
-        let is_tuple = |(key, rest)| can_be_a_key(history, key) && !can_be_a_key(history, rest);
+        let is_tuple = |(key, rest)| can_be_key(history, key) && !can_be_key(history, rest);
         is_list(seen) && !history.values.pair(seen).is_some_and(is_tuple)
     };
     let operations = || history.operations.iter();
-    let reads = operations().filter(|it| it.f == Function::Read && it.outcome == Outcome::Ok);
+    let reads = operations().filter(|it| it.f == OpFunction::Read && it.outcome == Outcome::Ok);
     // A read that is invoked with only its key may return only the value.
-    let mut reads = reads.filter(|read| !can_be_a_key(history, read.argument)).peekable();
+    let mut reads = reads.filter(|read| !can_be_key(history, read.argument)).peekable();
     operations().all(|operation| matches!(history.function(operation), "add" | "read"))
         && reads.peek().is_some()
         && reads.all(|read| read.observed().is_some_and(is_plain_list))
 }
 
-fn is_of_lock(history: &History, operation: &Operation) -> bool {
+fn is_lock_operation(history: &History, operation: &Operation) -> bool {
     matches!(history.function(operation), "acquire" | "release")
 }
 
 /// Returns whether `value` is null, or the `[nil nil]` of a versioned value.
-fn is_nothing(history: &History, value: ValueId) -> bool {
+fn is_nil_argument(history: &History, value: ValueId) -> bool {
     value == ValueId::NULL || history.values.pair(value) == Some((ValueId::NULL, ValueId::NULL))
 }
 
@@ -143,14 +151,17 @@ fn is_nothing(history: &History, value: ValueId) -> bool {
 fn is_tuple(history: &History, operation: &Operation) -> bool {
     match history.values.pair(operation.argument) {
         Some((key, rest)) => {
-            can_be_a_key(history, key)
-                && (operation.f != Function::Cas || history.values.pair(rest).is_some())
+            can_be_key(history, key)
+                && (operation.f != OpFunction::Cas || history.values.pair(rest).is_some())
         }
-        None => operation.f == Function::Cas && triple(history, operation.argument).is_some(),
+        None => {
+            operation.f == OpFunction::Cas
+                && parse_cas_triple(history, operation.argument).is_some()
+        }
     }
 }
 
-fn can_be_a_key(history: &History, value: ValueId) -> bool {
+fn can_be_key(history: &History, value: ValueId) -> bool {
     if value.integer().is_some() {
         return true;
     }
@@ -173,7 +184,7 @@ fn can_be_a_key(history: &History, value: ValueId) -> bool {
 }
 
 /// Splits `[key expected new]` into its three JSON texts.
-fn triple(history: &History, value: ValueId) -> Option<[String; 3]> {
+fn parse_cas_triple(history: &History, value: ValueId) -> Option<[String; 3]> {
     let text = history.value(value);
     let items: [&RawValue; 3] = serde_json::from_str(&text).ok()?;
     let [key, expected, new] = items.map(|item| item.get().to_owned());
@@ -184,22 +195,25 @@ fn triple(history: &History, value: ValueId) -> Option<[String; 3]> {
 ///
 /// # Errors
 /// If a value is not a tuple, or a completion has a different key from its invocation.
-pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadError> {
-    let mut keys = Keys { format, known: FxHashMap::default() };
+pub(super) fn split_tuples(
+    history: &mut History,
+    format: HistoryFormat,
+) -> Result<(), HistoryReadError> {
+    let mut keys = TupleKeyCache { format, ids: FxHashMap::default() };
     if history.operations.iter().any(|operation| operation.key.is_some()) {
         let message = "the operations have a separate key field, so their values are not `[key value]` \
              tuples; remove `--independent yes`";
-        return Err(at_line(1, ReadErrorKind::Meaning(message.into())));
+        return Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
     }
-    for place in 0..history.operations.len() {
-        let mut operation = history.operations[place];
-        let no_tuple = |line: u64| {
+    for index in 0..history.operations.len() {
+        let mut operation = history.operations[index];
+        let not_a_tuple = |line: u64| {
             let message = "the value is not a `[key value]` tuple; pass `--independent no` if the values in \
                  this history are not tuples";
-            at_line(line, ReadErrorKind::Operation(message.into()))
+            error_at_line(line, ReadErrorKind::Operation(message.into()))
         };
-        let is_of_lock = is_of_lock(history, &operation);
-        let is_read = operation.f == Function::Read;
+        let is_lock = is_lock_operation(history, &operation);
+        let is_read = operation.f == OpFunction::Read;
         if is_read && operation.argument == ValueId::NULL {
             // The key comes from the result. A read without a result is left as it is.
             let Some(observed) = operation.observed().filter(|_| operation.outcome == Outcome::Ok)
@@ -208,24 +222,24 @@ pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadErr
             };
             let line = operation.complete_line().unwrap_or_default();
             let (key, seen) =
-                apart(history, operation.f, observed).ok_or_else(|| no_tuple(line))?;
-            operation.key = Some(keys.id(history, key, line)?);
+                split_key(history, operation.f, observed).ok_or_else(|| not_a_tuple(line))?;
+            operation.key = Some(keys.intern_key(history, key, line)?);
             operation.observed = seen;
-            history.operations[place] = operation;
+            history.operations[index] = operation;
             continue;
         }
-        let (key, rest) = match apart(history, operation.f, operation.argument) {
+        let (key, rest) = match split_key(history, operation.f, operation.argument) {
             Some(parts) => parts,
-            None if (is_of_lock || is_read) && can_be_a_key(history, operation.argument) => {
+            None if (is_lock || is_read) && can_be_key(history, operation.argument) => {
                 (operation.argument, if is_read { ValueId::NONE } else { ValueId::NULL })
             }
-            None => return Err(no_tuple(operation.invoke_line())),
+            None => return Err(not_a_tuple(operation.invoke_line())),
         };
-        let id = keys.id(history, key, operation.invoke_line())?;
+        let id = keys.intern_key(history, key, operation.invoke_line())?;
         if operation.outcome == Outcome::Ok
             && let Some(observed) = operation.observed()
         {
-            operation.observed = match apart(history, operation.f, observed) {
+            operation.observed = match split_key(history, operation.f, observed) {
                 Some((other, seen)) if other == key => seen,
                 Some((other, _)) => {
                     let [found, expected] = [other, key].map(|key| history.value(key).into_owned());
@@ -236,12 +250,12 @@ pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadErr
                         expected,
                         invoke_line: operation.invoke_line(),
                     };
-                    return Err(at_line(operation.complete_line().unwrap_or_default(), kind));
+                    return Err(error_at_line(operation.complete_line().unwrap_or_default(), kind));
                 }
                 // A read that was invoked with only its key returns only the value.
                 None if is_read && rest == ValueId::NONE => observed,
                 None if is_read => {
-                    return Err(no_tuple(operation.complete_line().unwrap_or_default()));
+                    return Err(not_a_tuple(operation.complete_line().unwrap_or_default()));
                 }
                 // The result merely echoes the lock's name.
                 None if observed == key => ValueId::NULL,
@@ -250,67 +264,74 @@ pub(super) fn split(history: &mut History, format: Format) -> Result<(), ReadErr
         }
         operation.key = Some(id);
         operation.argument = if rest == ValueId::NONE { ValueId::NULL } else { rest };
-        history.operations[place] = operation;
+        history.operations[index] = operation;
     }
     Ok(())
 }
 
-fn apart(history: &mut History, f: Function, value: ValueId) -> Option<(ValueId, ValueId)> {
+fn split_key(history: &mut History, f: OpFunction, value: ValueId) -> Option<(ValueId, ValueId)> {
     if let Some(pair) = history.values.pair(value) {
         return Some(pair);
     }
-    let parts = (f == Function::Cas).then(|| triple(history, value)).flatten()?;
+    let parts = (f == OpFunction::Cas).then(|| parse_cas_triple(history, value)).flatten()?;
     let [key, expected, new] = parts.map(|part| history.values.intern(&part).ok());
-    Some((key?, history.values.pair_of(expected?, new?)))
+    Some((key?, history.values.intern_pair(expected?, new?)))
 }
 
 /// Caches the key ID for each value that is used as a key.
-struct Keys {
-    format: Format,
-    known: FxHashMap<ValueId, KeyId>,
+struct TupleKeyCache {
+    format: HistoryFormat,
+    ids: FxHashMap<ValueId, KeyId>,
 }
 
-impl Keys {
-    fn id(&mut self, history: &mut History, key: ValueId, line: u64) -> Result<KeyId, ReadError> {
-        if let Some(&known) = self.known.get(&key) {
-            return Ok(known);
+impl TupleKeyCache {
+    fn intern_key(
+        &mut self,
+        history: &mut History,
+        key: ValueId,
+        line: u64,
+    ) -> Result<KeyId, HistoryReadError> {
+        if let Some(&cached) = self.ids.get(&key) {
+            return Ok(cached);
         }
         let json = history.value(key).into_owned();
         let name = match self.format {
-            Format::Edn | Format::PorcupineKv | Format::JepsenLog => name_of(&form_of(&json)),
+            HistoryFormat::Edn | HistoryFormat::PorcupineKv | HistoryFormat::JepsenLog => {
+                key_to_name(&json_to_form(&json))
+            }
             _ => serde_json::from_str(&json).unwrap_or(json),
         };
         let too_many = || {
             let (what, limit) = ("keys", u64::from(u32::MAX));
-            at_line(line, ReadErrorKind::TooMany { what, limit })
+            error_at_line(line, ReadErrorKind::TooMany { what, limit })
         };
         let id = KeyId::new(history.keys.intern(&name)).ok_or_else(too_many)?;
-        self.known.insert(key, id);
+        self.ids.insert(key, id);
         Ok(id)
     }
 }
 
 /// Strips the versions from `[version value]` pairs, as Jepsen's etcd tests write them, and returns
 /// whether it did. Applies if there are reads and all are invoked with `[nil nil]`.
-pub(super) fn take_versions_away(history: &mut History) -> bool {
+pub(super) fn strip_versions(history: &mut History) -> bool {
     let mut reads =
-        history.operations.iter().filter(|operation| operation.f == Function::Read).peekable();
-    let nothing = (ValueId::NULL, ValueId::NULL);
+        history.operations.iter().filter(|operation| operation.f == OpFunction::Read).peekable();
+    let nil_pair = (ValueId::NULL, ValueId::NULL);
     if reads.peek().is_none()
-        || !reads.all(|read| history.values.pair(read.argument) == Some(nothing))
+        || !reads.all(|read| history.values.pair(read.argument) == Some(nil_pair))
     {
         return false;
     }
-    for place in 0..history.operations.len() {
-        let without = |value: ValueId| history.values.pair(value).map_or(value, |(_, value)| value);
-        let mut operation = history.operations[place];
-        operation.argument = without(operation.argument);
+    for index in 0..history.operations.len() {
+        let strip = |value: ValueId| history.values.pair(value).map_or(value, |(_, value)| value);
+        let mut operation = history.operations[index];
+        operation.argument = strip(operation.argument);
         if operation.outcome == Outcome::Ok
             && let Some(observed) = operation.observed()
         {
-            operation.observed = without(observed);
+            operation.observed = strip(observed);
         }
-        history.operations[place] = operation;
+        history.operations[index] = operation;
     }
     true
 }

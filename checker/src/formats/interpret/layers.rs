@@ -13,17 +13,17 @@ const FIELDS_MAX: usize = 16;
 
 /// One level of wrapping or encoding around a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Layer {
+pub(super) enum WrapperLayer {
     /// A one-element list, such as the rows of a query.
     List,
     /// An object that holds the value in the field with this name.
     Field(String),
     /// White space around a string.
-    Space,
+    Whitespace,
     /// JSON serialised into a string.
-    Printed,
+    JsonString,
     /// Quoting within a string: `'a'`, Python's `b'a'`, or the keyword `:a`.
-    Marks,
+    Quotes,
     /// A base64-encoded string.
     Base64,
     /// A hex-encoded string.
@@ -31,60 +31,67 @@ pub(super) enum Layer {
     /// A string as an array of byte values.
     Bytes,
     /// A collection, with the remaining layers around each of its elements.
-    Each,
+    EachElement,
 }
 
 /// The wrappers around a value, outermost first.
-pub(super) type Layers = Vec<Layer>;
+pub(super) type WrapperLayers = Vec<WrapperLayer>;
 
-impl Layer {
+impl WrapperLayer {
     /// Removes this layer and returns the inner JSON text, or `None` if `json` is not wrapped so.
-    fn open(&self, json: &str) -> Option<String> {
+    fn peel(&self, json: &str) -> Option<String> {
         match self {
-            Layer::List => match &items(json)?[..] {
+            WrapperLayer::List => match &array_items(json)?[..] {
                 [] => Some("null".to_owned()),
                 [only] => Some((*only).to_owned()),
                 _ => None,
             },
-            Layer::Field(name) => {
+            WrapperLayer::Field(name) => {
                 let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json).ok()?;
                 match fields.get(name) {
                     Some(value) => Some(value.get().to_owned()),
                     None => fields.is_empty().then(|| "null".to_owned()),
                 }
             }
-            Layer::Bytes => {
+            WrapperLayer::Bytes => {
                 let bytes: Vec<u8> = serde_json::from_str(json).ok()?;
-                if bytes.is_empty() { Some("null".to_owned()) } else { text_of(bytes) }
+                if bytes.is_empty() { Some("null".to_owned()) } else { utf8_to_json_string(bytes) }
             }
-            Layer::Each => None,
-            Layer::Space | Layer::Printed | Layer::Marks | Layer::Base64 | Layer::Hex => {
+            WrapperLayer::EachElement => None,
+            WrapperLayer::Whitespace
+            | WrapperLayer::JsonString
+            | WrapperLayer::Quotes
+            | WrapperLayer::Base64
+            | WrapperLayer::Hex => {
                 let text: String = serde_json::from_str(json).ok()?;
-                self.open_text(&text)
+                self.peel_string(&text)
             }
         }
     }
 
-    fn open_text(&self, text: &str) -> Option<String> {
+    fn peel_string(&self, text: &str) -> Option<String> {
         match self {
-            Layer::Space => Some(text.trim()).filter(|inner| *inner != text).map(quoted),
-            Layer::Printed => {
+            WrapperLayer::Whitespace => {
+                Some(text.trim()).filter(|inner| *inner != text).map(to_json_string)
+            }
+            WrapperLayer::JsonString => {
                 let is_more_than_a_number = text.starts_with(['{', '[', '"']) || text == "null";
                 let json: &RawValue = serde_json::from_str(text).ok()?;
                 is_more_than_a_number.then(|| json.get().to_owned())
             }
-            Layer::Marks => {
-                let inside =
-                    |text: &str, mark| text.strip_prefix(mark)?.strip_suffix(mark).map(quoted);
+            WrapperLayer::Quotes => {
+                let inside = |text: &str, quote| {
+                    text.strip_prefix(quote)?.strip_suffix(quote).map(to_json_string)
+                };
                 let text_of_bytes = text.strip_prefix('b').unwrap_or(text);
                 inside(text_of_bytes, '\'')
                     .or_else(|| inside(text_of_bytes, '"').filter(|_| text_of_bytes != text))
-                    .or_else(|| text.strip_prefix(':').map(quoted))
+                    .or_else(|| text.strip_prefix(':').map(to_json_string))
             }
-            Layer::Base64 => text_of(from_base64(text)?),
-            Layer::Hex => {
+            WrapperLayer::Base64 => utf8_to_json_string(decode_base64(text)?),
+            WrapperLayer::Hex => {
                 let digits = text.strip_prefix("0x").or_else(|| text.strip_prefix("\\x"));
-                text_of(from_hex(digits.unwrap_or(text))?)
+                utf8_to_json_string(decode_hex(digits.unwrap_or(text))?)
             }
             _ => None,
         }
@@ -92,16 +99,22 @@ impl Layer {
 }
 
 /// Returns the candidates for the outermost layer of `json`.
-fn outermost(json: &str) -> Layers {
+fn outermost_candidates(json: &str) -> WrapperLayers {
     match json.as_bytes().first() {
-        Some(b'[') => vec![Layer::List, Layer::Bytes],
+        Some(b'[') => vec![WrapperLayer::List, WrapperLayer::Bytes],
         Some(b'{') => {
             let fields: BTreeMap<String, &RawValue> =
                 serde_json::from_str(json).unwrap_or_default();
-            fields.into_keys().take(FIELDS_MAX).map(Layer::Field).collect()
+            fields.into_keys().take(FIELDS_MAX).map(WrapperLayer::Field).collect()
         }
         Some(b'"') => {
-            vec![Layer::Space, Layer::Printed, Layer::Marks, Layer::Base64, Layer::Hex]
+            vec![
+                WrapperLayer::Whitespace,
+                WrapperLayer::JsonString,
+                WrapperLayer::Quotes,
+                WrapperLayer::Base64,
+                WrapperLayer::Hex,
+            ]
         }
         _ => Vec::new(),
     }
@@ -109,97 +122,100 @@ fn outermost(json: &str) -> Layers {
 
 /// Returns every sequence of layers whose removal yields a value that satisfies `is_wanted`. With
 /// `in_lists`, that value must be an element of a collection.
-pub(super) fn layers_around(
+pub(super) fn find_wrappers(
     json: &str,
     in_lists: bool,
     is_wanted: &dyn Fn(&str) -> bool,
-) -> Vec<Layers> {
+) -> Vec<WrapperLayers> {
     let mut found = Vec::new();
-    let each = if in_lists { EachList::Ahead } else { EachList::Never };
-    search(json, each, is_wanted, &mut Vec::new(), &mut found);
+    let state = if in_lists { CollectionState::Expected } else { CollectionState::NotExpected };
+    search_wrappers(json, state, is_wanted, &mut Vec::new(), &mut found);
     found
 }
 
 /// Whether the wrapper search must still descend into a collection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum EachList {
-    Never,
-    Ahead,
-    Behind,
+enum CollectionState {
+    NotExpected,
+    Expected,
+    Entered,
 }
 
-fn search(
+fn search_wrappers(
     json: &str,
-    each: EachList,
+    state: CollectionState,
     is_wanted: &dyn Fn(&str) -> bool,
-    layers: &mut Layers,
-    found: &mut Vec<Layers>,
+    layers: &mut WrapperLayers,
+    found: &mut Vec<WrapperLayers>,
 ) {
-    if each != EachList::Ahead && !layers.is_empty() && is_wanted(json) {
+    if state != CollectionState::Expected && !layers.is_empty() && is_wanted(json) {
         found.push(layers.clone());
         return;
     }
     if layers.len() == LAYERS_MAX {
         return;
     }
-    if let Some(first) = elements(json).filter(|_| each == EachList::Ahead).and_then(first) {
-        layers.push(Layer::Each);
-        search(first, EachList::Behind, is_wanted, layers, found);
+    if let Some(first) = collection_elements(json)
+        .filter(|_| state == CollectionState::Expected)
+        .and_then(first_non_null)
+    {
+        layers.push(WrapperLayer::EachElement);
+        search_wrappers(first, CollectionState::Entered, is_wanted, layers, found);
         layers.pop();
     }
-    for layer in outermost(json) {
-        if let Some(inner) = layer.open(json) {
+    for layer in outermost_candidates(json) {
+        if let Some(inner) = layer.peel(json) {
             layers.push(layer);
-            search(&inner, each, is_wanted, layers, found);
+            search_wrappers(&inner, state, is_wanted, layers, found);
             layers.pop();
         }
     }
 }
 
-fn first((_, items): (bool, Vec<&str>)) -> Option<&str> {
+fn first_non_null((_, items): (bool, Vec<&str>)) -> Option<&str> {
     items.into_iter().find(|item| *item != "null")
 }
 
 /// Removes `layers` from `json`. A value that is wrapped differently is returned unchanged.
-pub(super) fn without(layers: &[Layer], json: &str) -> String {
-    opened(layers, json).unwrap_or_else(|| json.to_owned())
+pub(super) fn strip_layers(layers: &[WrapperLayer], json: &str) -> String {
+    try_strip_layers(layers, json).unwrap_or_else(|| json.to_owned())
 }
 
-fn opened(layers: &[Layer], json: &str) -> Option<String> {
+fn try_strip_layers(layers: &[WrapperLayer], json: &str) -> Option<String> {
     let Some((layer, rest)) = layers.split_first() else { return Some(json.to_owned()) };
     if json == "null" {
         return Some(json.to_owned());
     }
-    if *layer != Layer::Each {
-        return opened(rest, &layer.open(json)?);
+    if *layer != WrapperLayer::EachElement {
+        return try_strip_layers(rest, &layer.peel(json)?);
     }
-    let (is_set, items) = elements(json)?;
-    let items: Vec<String> = items.into_iter().map(|item| without(rest, item)).collect();
+    let (is_set, items) = collection_elements(json)?;
+    let items: Vec<String> = items.into_iter().map(|item| strip_layers(rest, item)).collect();
     let list = format!("[{}]", items.join(","));
     Some(if is_set { format!("{{\"set\":{list}}}") } else { list })
 }
 
 /// Returns whether `json` is a set rather than a list, and its elements.
-pub(super) fn elements(json: &str) -> Option<(bool, Vec<&str>)> {
+pub(super) fn collection_elements(json: &str) -> Option<(bool, Vec<&str>)> {
     let inside = json.strip_prefix("{\"set\":").and_then(|rest| rest.strip_suffix('}'));
-    Some((inside.is_some(), items(inside.unwrap_or(json))?))
+    Some((inside.is_some(), array_items(inside.unwrap_or(json))?))
 }
 
-fn items(json: &str) -> Option<Vec<&str>> {
+fn array_items(json: &str) -> Option<Vec<&str>> {
     let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
     Some(items.into_iter().map(RawValue::get).collect())
 }
 
-fn quoted(text: &str) -> String {
+fn to_json_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-fn text_of(bytes: Vec<u8>) -> Option<String> {
-    String::from_utf8(bytes).ok().map(|text| quoted(&text))
+fn utf8_to_json_string(bytes: Vec<u8>) -> Option<String> {
+    String::from_utf8(bytes).ok().map(|text| to_json_string(&text))
 }
 
 /// Decodes base64 in the standard or the URL-safe alphabet.
-fn from_base64(text: &str) -> Option<Vec<u8>> {
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let digits = text.trim_end_matches('=');
     if digits.is_empty() || digits.len() % 4 == 1 || text.len() - digits.len() > 2 {
         return None;
@@ -225,11 +241,11 @@ fn from_base64(text: &str) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
+fn decode_hex(digits: &str) -> Option<Vec<u8>> {
     if digits.is_empty() || digits.len() % 2 == 1 || !digits.is_ascii() {
         return None;
     }
-    let byte = |place: usize| u8::from_str_radix(&digits[place..place + 2], 16).ok();
+    let byte = |index: usize| u8::from_str_radix(&digits[index..index + 2], 16).ok();
     (0..digits.len()).step_by(2).map(byte).collect()
 }
 
@@ -237,13 +253,13 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn inside(json: &str, in_lists: bool, wanted: &str) -> Option<String> {
-        let found = layers_around(json, in_lists, &|inner| inner == wanted);
-        found.first().map(|layers| without(layers, json))
+    fn find_and_strip(json: &str, in_lists: bool, wanted: &str) -> Option<String> {
+        let found = find_wrappers(json, in_lists, &|inner| inner == wanted);
+        found.first().map(|layers| strip_layers(layers, json))
     }
 
     #[test]
-    fn a_value_is_found_behind_what_stands_around_it() {
+    fn finds_a_value_inside_its_wrappers() {
         for json in [
             "[7]",
             r#"{"value":7}"#,
@@ -251,7 +267,7 @@ mod tests {
             r#"{"data":{"value":7,"version":3}}"#,
             r#""{\"value\":7}""#,
         ] {
-            assert_eq!(inside(json, false, "7").as_deref(), Some("7"), "{json}");
+            assert_eq!(find_and_strip(json, false, "7").as_deref(), Some("7"), "{json}");
         }
         for json in [
             r#""fig\n""#,
@@ -264,28 +280,32 @@ mod tests {
             "[102,105,103]",
             r#"["fig"]"#,
         ] {
-            assert_eq!(inside(json, false, r#""fig""#).as_deref(), Some(r#""fig""#), "{json}");
+            assert_eq!(
+                find_and_strip(json, false, r#""fig""#).as_deref(),
+                Some(r#""fig""#),
+                "{json}"
+            );
         }
     }
 
     #[test]
-    fn elements_lose_what_stands_around_each_and_around_all() {
+    fn strips_wrappers_of_a_collection_and_of_its_elements() {
         for json in [r#"[[1],[2]]"#, r#"{"rows":[1,2]}"#, r#"[{"id":1},{"id":2}]"#, "[[1,2]]"] {
-            assert_eq!(inside(json, true, "1").as_deref(), Some("[1,2]"), "{json}");
+            assert_eq!(find_and_strip(json, true, "1").as_deref(), Some("[1,2]"), "{json}");
         }
         let set = r#"{"set":["b'a'"]}"#;
-        assert_eq!(inside(set, true, r#""a""#).as_deref(), Some(r#"{"set":["a"]}"#));
+        assert_eq!(find_and_strip(set, true, r#""a""#).as_deref(), Some(r#"{"set":["a"]}"#));
     }
 
     #[test]
     fn another_value_has_no_such_layers() {
         for json in ["7", "[7,8]", r#""77""#, r#""fig tree""#, r#"{"value":8}"#, "[]", "null"] {
-            assert_eq!(inside(json, false, "7"), None, "{json}");
-            assert_eq!(inside(json, false, r#""fig""#), None, "{json}");
+            assert_eq!(find_and_strip(json, false, "7"), None, "{json}");
+            assert_eq!(find_and_strip(json, false, r#""fig""#), None, "{json}");
         }
-        let layers = [Layer::Field("value".to_owned())];
-        assert_eq!(without(&layers, r#"{"error":8}"#), r#"{"error":8}"#);
-        assert_eq!(without(&layers, "{}"), "null");
-        assert_eq!(without(&[Layer::List], "[]"), "null");
+        let layers = [WrapperLayer::Field("value".to_owned())];
+        assert_eq!(strip_layers(&layers, r#"{"error":8}"#), r#"{"error":8}"#);
+        assert_eq!(strip_layers(&layers, "{}"), "null");
+        assert_eq!(strip_layers(&[WrapperLayer::List], "[]"), "null");
     }
 }

@@ -5,48 +5,50 @@
 //! user can resolve such ambiguities with options. Otherwise there is one [`Interpretation`] per
 //! possibility, and the checker reports only what holds in all of them.
 
-mod alike;
-mod answers;
-mod begins;
-mod events;
+mod ambiguous_fields;
+mod encodings;
 mod failures;
+mod feed_values;
 mod initial;
 mod keys;
 mod layers;
+mod missing_times;
 mod order;
 mod possible_key;
-mod questions;
-mod readings;
-mod stored;
+mod ranking;
+mod results;
+mod stored_records;
 mod transactions;
 mod unwritten;
 mod wrapped;
 
 use std::cell::RefCell;
 
-pub use self::alike::Spellings;
-pub(crate) use self::alike::told as told_of_spelling;
-pub(super) use self::answers::is_acknowledgement;
-pub use self::answers::with_returned_elements;
-pub(crate) use self::answers::{Elements, returned_elements};
-pub(super) use self::begins::add_turns;
-pub(crate) use self::failures::MayHaveFailed;
-pub use self::initial::{Nulls, flag as initial_flag, with_count, with_initial};
-use self::keys::Tuples;
-pub use self::order::Order;
-pub(super) use self::possible_key::PossibleKey;
-pub(super) use self::questions::with_all_answers;
-use self::readings::Read;
-pub(crate) use self::unwritten::has_ranges;
-pub use self::unwritten::{Unwritten, with_first_writes};
-use super::normalize::{self, Context, Question};
-use super::text::Open;
-use super::{FieldNames, Format, Independent, ReadOptions, listed};
+pub(super) use self::ambiguous_fields::interpret_history;
+pub use self::encodings::ValueEquality;
+pub(crate) use self::encodings::describe_encoding_mismatch;
+pub(crate) use self::failures::PossibleFailures;
+pub use self::initial::{
+    NullReadSemantics, flag as initial_flag, with_initial, with_initial_count,
+};
+use self::keys::TupleEvidence;
+pub(super) use self::missing_times::add_sequential_interpretations;
+pub use self::order::EventOrder;
+pub(super) use self::possible_key::PossibleKeyField;
+use self::ranking::EncodingVariants;
+pub(super) use self::results::is_acknowledgement;
+pub use self::results::with_returned_elements;
+pub(crate) use self::results::{ElementSource, infer_element_source};
+pub(crate) use self::unwritten::has_multi_key_operations;
+pub use self::unwritten::{UnwrittenValue, with_initial_writes};
+use super::normalize::{self, FieldAmbiguity, NormalizeContext};
+use super::text::FileAmbiguities;
+use super::{FieldMapping, HistoryFormat, IndependentKeys, ReadOptions, format_name_list};
 use crate::history::History;
-use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::line::UNNAMED;
 use crate::history::micro_operations;
-use crate::history::operation::{Function, Operation, Outcome, SmallId, UNSAID};
+use crate::history::operation::{OpFunction, Operation, Outcome, SmallId, UNSPECIFIED_ERROR};
 use crate::history::values::ValueId;
 
 /// One possible interpretation of an ambiguous history file.
@@ -60,7 +62,7 @@ pub struct Interpretation {
 
 /// All possible interpretations of a history file.
 #[derive(Debug, Clone)]
-pub struct Interpretations {
+pub struct InterpretationSet {
     /// The most likely interpretation.
     pub main: Interpretation,
     /// The less likely interpretations. Empty if nothing is ambiguous.
@@ -68,34 +70,38 @@ pub struct Interpretations {
     /// Whether the user, the header or the format specifies the initial value of registers.
     pub initial_is_known: bool,
     /// The meaning of a read of null when registers have a non-null initial value.
-    pub nulls: Nulls,
+    pub nulls: NullReadSemantics,
     /// The user's `--fields` mapping.
-    pub(crate) fields: FieldNames,
+    pub(crate) fields: FieldMapping,
     /// Unrecognised fields that may mark operations as failed.
-    pub(crate) doubted: Vec<MayHaveFailed>,
+    pub(crate) possible_failures: Vec<PossibleFailures>,
     /// Whether the file lacks invocation or completion times, and so has no real-time order.
     pub(crate) lacks_real_time: bool,
     /// Whether the user passed `--values` or `--init`.
-    pub(crate) are_values_given: bool,
+    pub(crate) has_value_options: bool,
     /// Names of the operation fields that Squall does not recognise.
     pub(crate) ignored_fields: Vec<String>,
     /// The functions that the user chose to ignore, each with its number of operations.
     pub(crate) dropped_functions: Vec<(String, usize)>,
 }
 
-impl Interpretations {
+impl InterpretationSet {
     /// Returns the unrecognised operation fields, on which no verdict depends.
     pub fn ignored_fields(&self) -> &[String] {
         &self.ignored_fields
     }
 
     /// Returns a sentence for each part of the file that is not checked.
-    pub(crate) fn omissions(&self) -> Vec<String> {
-        let fields = (!self.ignored_fields.is_empty())
-            .then(|| format!("unrecognized fields were ignored: {}", listed(&self.ignored_fields)));
+    pub(crate) fn omission_notes(&self) -> Vec<String> {
+        let fields = (!self.ignored_fields.is_empty()).then(|| {
+            format!("unrecognized fields were ignored: {}", format_name_list(&self.ignored_fields))
+        });
         let functions = self.dropped_functions.iter().map(|(name, count)| {
             let operations = if *count == 1 { "operation was" } else { "operations were" };
-            format!("{count} {} {operations} skipped, as specified by `--fields`", listed(&[name]))
+            format!(
+                "{count} {} {operations} skipped, as specified by `--fields`",
+                format_name_list(&[name])
+            )
         });
         fields.into_iter().chain(functions).collect()
     }
@@ -103,20 +109,20 @@ impl Interpretations {
 
 /// The detected format and the user's options, which guide the interpretation of a file.
 #[derive(Clone, Copy)]
-pub(super) struct Given<'a> {
-    pub(super) format: Format,
+pub(super) struct InterpretContext<'a> {
+    pub(super) format: HistoryFormat,
     pub(super) options: &'a ReadOptions,
-    pub(super) order: Option<Order>,
-    pub(super) open: &'a Open,
+    pub(super) order: Option<EventOrder>,
+    pub(super) ambiguities: &'a FileAmbiguities,
     /// Receives the first ambiguity that normalisation cannot resolve.
-    pub(super) question: &'a RefCell<Option<Question>>,
+    pub(super) question: &'a RefCell<Option<FieldAmbiguity>>,
 }
 
 /// One combination of choices: whether values are tuples, and which event order applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Choice {
+struct InterpretChoice {
     tuples: bool,
-    order: Option<Order>,
+    order: Option<EventOrder>,
 }
 
 /// Returns every possible interpretation of `raw`, or only the most likely unless `wants_all`, with
@@ -124,172 +130,184 @@ struct Choice {
 ///
 /// # Errors
 /// If the history does not fit the user's options. The error gives the line.
-fn interpretations(
+fn enumerate_interpretations(
     mut raw: History,
-    given: Given<'_>,
-    all: bool,
-) -> Result<(Interpretations, Vec<String>), ReadError> {
-    let initial_is_known =
-        given.options.initial.is_some() || raw.is_recorded() || given.format == Format::PorcupineKv;
-    let of_one = |main| Interpretations {
+    context: InterpretContext<'_>,
+    wants_all: bool,
+) -> Result<(InterpretationSet, Vec<String>), HistoryReadError> {
+    let initial_is_known = context.options.initial.is_some()
+        || raw.is_native()
+        || context.format == HistoryFormat::PorcupineKv;
+    let with_main = |main| InterpretationSet {
         main,
         others: Vec::new(),
         initial_is_known,
-        nulls: initial::nulls_of(given.format),
-        fields: given.options.fields.clone(),
-        doubted: Vec::new(),
+        nulls: initial::null_read_semantics(context.format),
+        fields: context.options.fields.clone(),
+        possible_failures: Vec::new(),
         lacks_real_time: false,
-        are_values_given: given.options.values.is_some() || given.options.initial.is_some(),
+        has_value_options: context.options.values.is_some() || context.options.initial.is_some(),
         ignored_fields: Vec::new(),
         dropped_functions: Vec::new(),
     };
-    let alone = |history| of_one(Interpretation { history, flags: Vec::new() });
-    let is_asked = given.options.independent != Independent::Auto
-        || given.options.initial.is_some()
-        || given.order.is_some();
-    if raw.is_recorded() && !is_asked {
+    let alone = |history| with_main(Interpretation { history, flags: Vec::new() });
+    let has_options = context.options.independent != IndependentKeys::Auto
+        || context.options.initial.is_some()
+        || context.order.is_some();
+    if raw.is_native() && !has_options {
         check_functions(&raw)?;
         return Ok((alone(raw), Vec::new()));
     }
-    if !given.options.fields.is_verbatim() {
+    if !context.options.fields.is_verbatim() {
         normalize::functions::rename_get_and_put(&mut raw);
     }
-    alike::settle_fractions(&mut raw);
+    encodings::normalize_whole_floats(&mut raw);
     let mut notes = Vec::new();
-    let tuples = match given.options.independent {
-        Independent::Yes => vec![true],
-        Independent::No => vec![false],
-        Independent::Auto => {
-            let seen = Tuples::of(&raw);
+    let tuples = match context.options.independent {
+        IndependentKeys::Yes => vec![true],
+        IndependentKeys::No => vec![false],
+        IndependentKeys::Auto => {
+            let guess = TupleEvidence::from_history(&raw);
             let is_txn = |operation: &Operation| {
-                micro_operations::parts(&raw.value(operation.argument)).is_some()
+                micro_operations::parse_known_micro_ops(&raw.value(operation.argument)).is_some()
             };
             if !raw.operations.first().is_some_and(is_txn) {
-                notes.extend(seen.note(given.format));
+                notes.extend(guess.note(context.format));
             }
-            seen.possible().to_vec()
+            guess.candidates().to_vec()
         }
     };
-    let orders = order::possible(&raw, given.order)?;
+    let orders = order::candidate_orders(&raw, context.order)?;
     let choices = || {
-        tuples.iter().flat_map(|&tuples| orders.iter().map(move |&order| Choice { tuples, order }))
+        tuples
+            .iter()
+            .flat_map(|&tuples| orders.iter().map(move |&order| InterpretChoice { tuples, order }))
     };
     let (Some(&first_tuples), Some(&first_order)) = (tuples.first(), orders.first()) else {
         return Ok((alone(raw), notes));
     };
-    let first = Choice { tuples: first_tuples, order: first_order };
-    let flags = |choice: Choice| {
+    let first = InterpretChoice { tuples: first_tuples, order: first_order };
+    let flags = |choice: InterpretChoice| {
         let tuples = (tuples.len() > 1).then_some(if choice.tuples {
             "--independent yes"
         } else {
             "--independent no"
         });
-        let order = choice.order.filter(|_| orders.len() > 1).map(Order::flag);
+        let order = choice.order.filter(|_| orders.len() > 1).map(EventOrder::flag);
         tuples.into_iter().chain(order).collect()
     };
-    let mut reads = Vec::new();
-    for choice in choices().filter(|&choice| all && choice != first) {
+    let mut candidates = Vec::new();
+    for choice in choices().filter(|&choice| wants_all && choice != first) {
         // Skip an interpretation that is inconsistent with the file.
-        if let Ok(read) = understood(raw.clone(), given, choice, all, &mut Vec::new()) {
-            reads.push((read, flags(choice)));
+        if let Ok(variants) = apply_choice(raw.clone(), context, choice, wants_all, &mut Vec::new())
+        {
+            candidates.push((variants, flags(choice)));
         }
     }
-    match understood(raw, given, first, all, &mut notes) {
-        Ok(read) => reads.insert(0, (read, flags(first))),
+    match apply_choice(raw, context, first, wants_all, &mut notes) {
+        Ok(variants) => candidates.insert(0, (variants, flags(first))),
         // The most likely interpretation is inconsistent, but another one is not.
-        Err(_) if !reads.is_empty() => {}
+        Err(_) if !candidates.is_empty() => {}
         Err(error) => return Err(error),
     }
-    let mut readings = readings::in_order(reads);
-    let main = readings.remove(0);
-    Ok((Interpretations { others: readings, ..of_one(main) }, notes))
+    let mut ranked = ranking::rank_interpretations(candidates);
+    let main = ranked.remove(0);
+    Ok((InterpretationSet { others: ranked, ..with_main(main) }, notes))
 }
 
-fn understood(
+fn apply_choice(
     mut history: History,
-    given: Given<'_>,
-    choice: Choice,
-    all: bool,
+    context: InterpretContext<'_>,
+    choice: InterpretChoice,
+    wants_all: bool,
     notes: &mut Vec<String>,
-) -> Result<Read, ReadError> {
+) -> Result<EncodingVariants, HistoryReadError> {
     if choice.tuples {
-        keys::split(&mut history, given.format)?;
+        keys::split_tuples(&mut history, context.format)?;
     }
     if !history.feeds.openings.is_empty()
-        && matches!(given.format, Format::Edn | Format::PorcupineKv)
+        && matches!(context.format, HistoryFormat::Edn | HistoryFormat::PorcupineKv)
     {
         super::keys::unquote_all(&mut history);
     }
-    if given.options.fields.is_verbatim() {
+    if context.options.fields.is_verbatim() {
         check_functions(&history)?;
-        choice.order.into_iter().for_each(|order| order::apply(&mut history, order));
-        return Ok(Read::exact(history));
+        choice.order.into_iter().for_each(|order| order::apply_order(&mut history, order));
+        return Ok(EncodingVariants::exact_only(history));
     }
-    if keys::take_versions_away(&mut history) {
+    if keys::strip_versions(&mut history) {
         notes.push(
             "assuming that values are `[version value]` pairs; the versions are not checked".into(),
         );
     }
-    transactions::recognise_transfers(&mut history, given.options.fields.model());
-    let (format, open, question) = (given.format, given.open, given.question);
+    transactions::recognise_transfers(&mut history, context.options.fields.model());
+    let (format, ambiguities, question) = (context.format, context.ambiguities, context.question);
     normalize::apply(
         &mut history,
-        Context { given: &given.options.fields, format, open, question },
+        NormalizeContext {
+            mapping: &context.options.fields,
+            format,
+            ambiguities,
+            first_ambiguity: question,
+        },
     )?;
     if history.annotations().is_none_or(|it| it.multi_key_field.is_none()) {
-        transactions::recognise(&mut history);
+        transactions::recognise_transactions(&mut history);
     }
-    stored::adopt_answers(&mut history);
-    transactions::keep_what_was_asked(&mut history);
+    stored_records::adopt_returned_records(&mut history);
+    transactions::restore_written_values(&mut history);
     check_functions(&history)?;
-    check_values(&mut history)?;
-    answers::understand(&mut history);
+    normalize_register_values(&mut history)?;
+    results::interpret_results(&mut history);
     // Histories that Squall recorded encode each value in only one way.
-    let asked =
-        if all && !history.is_recorded() { given.options.values } else { Some(Spellings::Exact) };
-    let other = match asked {
-        Some(Spellings::Exact) => None,
-        _ => alike::other_reading(&history),
+    let requested = if wants_all && !history.is_native() {
+        context.options.values
+    } else {
+        Some(ValueEquality::Exact)
+    };
+    let other = match requested {
+        Some(ValueEquality::Exact) => None,
+        _ => encodings::normalize_encodings(&history),
     };
     let finish = |history: &mut History| {
-        let note = initial::apply(history, given)?;
+        let note = initial::apply_initial_value(history, context)?;
         if let Some(order) = choice.order {
-            order::apply(history, order);
+            order::apply_order(history, order);
         }
         Ok(note)
     };
     let Some(mut other) = other else {
         notes.extend(finish(&mut history)?);
-        return Ok(Read::exact(history));
+        return Ok(EncodingVariants::exact_only(history));
     };
     for (recorded, compared) in history.operations.iter().zip(other.history.operations.clone()) {
         if *recorded != compared {
-            other.history.annotations_mut().keep_recorded_values(recorded);
+            other.history.annotations_mut().save_original_values(recorded);
         }
     }
     notes.extend(finish(&mut other.history)?);
-    notes.push(other.told);
+    notes.push(other.note);
     // If the exact encoding is rejected, only the normalised one remains.
-    let exact = (asked.is_none() && finish(&mut history).is_ok()).then_some(history);
-    Ok(Read { exact, alike: Some(other.history), is_alike: other.is_likelier })
+    let exact = (requested.is_none() && finish(&mut history).is_ok()).then_some(history);
+    Ok(EncodingVariants { exact, alike: Some(other.history), prefers_alike: other.is_likelier })
 }
 
 /// Leaks an option string to make it `'static`. A file needs only a few short ones.
-fn lasting(option: String) -> &'static str {
+fn leak_flag(option: String) -> &'static str {
     Box::leak(option.into_boxed_str())
 }
 
 /// Checks that every operation has a function. Only transactions may omit it in the file.
-fn check_functions(history: &History) -> Result<(), ReadError> {
+fn check_functions(history: &History) -> Result<(), HistoryReadError> {
     let Some(unnamed) = history.functions.find(UNNAMED) else {
         return Ok(());
     };
-    let is_unnamed = |operation: &&Operation| matches!(operation.f, Function::Other(name) if name.index() == unnamed);
+    let is_unnamed = |operation: &&Operation| matches!(operation.f, OpFunction::Other(name) if name.index() == unnamed);
     match history.operations.iter().find(is_unnamed) {
         Some(operation) => {
             let message = "missing field `f`, which gives the operation's function, such as `read` or \
                  `write`";
-            Err(at_line(operation.invoke_line(), ReadErrorKind::Operation(message.into())))
+            Err(error_at_line(operation.invoke_line(), ReadErrorKind::Operation(message.into())))
         }
         None => Ok(()),
     }
@@ -297,41 +315,41 @@ fn check_functions(history: &History) -> Result<(), ReadError> {
 
 /// Normalises register values: clears the arguments of reads, checks that each `cas` has a pair,
 /// and marks a write as ambiguous if its result is neither its value nor an acknowledgement.
-fn check_values(history: &mut History) -> Result<(), ReadError> {
-    for place in 0..history.operations.len() {
-        let mut operation = history.operations[place];
+fn normalize_register_values(history: &mut History) -> Result<(), HistoryReadError> {
+    for index in 0..history.operations.len() {
+        let mut operation = history.operations[index];
         match operation.f {
-            Function::Read => operation.argument = ValueId::NULL,
-            Function::Cas if history.values.pair(operation.argument).is_none() => {
+            OpFunction::Read => operation.argument = ValueId::NULL,
+            OpFunction::Cas if history.values.pair(operation.argument).is_none() => {
                 let message = "the value of a `cas` must be a pair, `[expected new]`";
-                return Err(at_line(
+                return Err(error_at_line(
                     operation.invoke_line(),
                     ReadErrorKind::Operation(message.into()),
                 ));
             }
             // Clients also fail on refused connections, so a failure without an error does not
             // imply a mismatch.
-            Function::Cas
+            OpFunction::Cas
                 if operation.outcome == Outcome::Fail
                     && operation.error_kind.is_none()
                     && operation.observed().is_none() =>
             {
-                operation.error_kind = SmallId::new(history.error_kinds.intern(UNSAID));
+                operation.error_kind = SmallId::new(history.error_kinds.intern(UNSPECIFIED_ERROR));
             }
-            Function::Write if operation.outcome == Outcome::Ok => {
+            OpFunction::Write if operation.outcome == Outcome::Ok => {
                 let observed = operation.observed().filter(|&observed| {
                     observed != ValueId::NULL && observed != operation.argument
                 });
-                let is_done = |text: &str| {
+                let is_ack = |text: &str| {
                     text == "\"\""
-                        || answers::is_acknowledgement(text)
-                        || wrapped::is_around(&history.value(operation.argument), text)
+                        || results::is_acknowledgement(text)
+                        || wrapped::equals_or_wraps(&history.value(operation.argument), text)
                 };
                 match observed.map(|observed| history.value(observed)) {
-                    Some(text) if !is_done(&text) => {
-                        answers::doubt(
+                    Some(text) if !is_ack(&text) => {
+                        results::mark_ambiguous(
                             history,
-                            place,
+                            index,
                             &mut operation,
                             "the result differs from the value being written",
                         );
@@ -341,11 +359,19 @@ fn check_values(history: &mut History) -> Result<(), ReadError> {
             }
             _ => {}
         }
-        history.operations[place] = operation;
+        history.operations[index] = operation;
     }
     Ok(())
 }
 
-fn at_line(line: u64, kind: ReadErrorKind) -> ReadError {
-    ReadError { line, column: None, operation: None, kind }
+fn error_at_line(line: u64, kind: ReadErrorKind) -> HistoryReadError {
+    HistoryReadError { line, column: None, operation: None, kind }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    EventOrder as Order, InterpretationSet as Interpretations, NullReadSemantics as Nulls,
+    UnwrittenValue as Unwritten, ValueEquality as Spellings, with_initial_count as with_count,
+    with_initial_writes as with_first_writes,
+};

@@ -4,27 +4,27 @@
 //! clocks were skewed, or both lines of an operation were written on completion. The file cannot
 //! then show which order is right.
 
-use super::at_line;
+use super::error_at_line;
 use crate::history::History;
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::moments::{Moments, Placed};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::operation::{NEVER_NS, Operation};
+use crate::history::time_mapping::{LineOrderedEvent, TimeMapping};
 
 /// The source of the real-time order of a history's events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum EventOrder {
     /// Order by timestamp.
     Time,
     /// Order by line, or by index if the events have indices.
     Lines,
 }
 
-impl Order {
+impl EventOrder {
     /// Returns the command-line option that selects this order.
     pub fn flag(self) -> &'static str {
         match self {
-            Order::Time => "--order time",
-            Order::Lines => "--order lines",
+            EventOrder::Time => "--order time",
+            EventOrder::Lines => "--order lines",
         }
     }
 }
@@ -34,39 +34,41 @@ impl Order {
 ///
 /// # Errors
 /// If the file cannot provide the `requested` order.
-pub(super) fn possible(
+pub(super) fn candidate_orders(
     history: &History,
-    asked: Option<Order>,
-) -> Result<Vec<Option<Order>>, ReadError> {
-    let refused = |message: &str| Err(at_line(1, ReadErrorKind::Meaning(message.into())));
-    match (&history.moments, asked) {
-        (Moments::Counted, Some(Order::Time)) => {
-            refused("`--order time` needs timestamps, but this history has none")
+    requested: Option<EventOrder>,
+) -> Result<Vec<Option<EventOrder>>, HistoryReadError> {
+    let reject = |message: &str| Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
+    match (&history.moments, requested) {
+        (TimeMapping::Counted, Some(EventOrder::Time)) => {
+            reject("`--order time` needs timestamps, but this history has none")
         }
-        (_, Some(Order::Time)) if times_go_backwards_within_a_process(history) => refused(
+        (_, Some(EventOrder::Time)) if times_go_backwards_within_a_process(history) => reject(
             "cannot use `--order time`: by the timestamps, a process completes an operation \
                  before invoking it",
         ),
-        (_, Some(Order::Lines)) if has_one_line_per_operation(history) => refused(
+        (_, Some(EventOrder::Lines)) if has_one_line_per_operation(history) => reject(
             "`--order lines` needs separate lines for invocation and completion, but this history \
              has one line per operation",
         ),
         (_, Some(order)) => Ok(vec![Some(order)]),
         // The reader ordered the events by line.
-        (Moments::ByLines(_), None) if !times_go_backwards_within_a_process(history) => {
-            Ok(vec![Some(Order::Lines), Some(Order::Time)])
+        (TimeMapping::ByLines(_), None) if !times_go_backwards_within_a_process(history) => {
+            Ok(vec![Some(EventOrder::Lines), Some(EventOrder::Time)])
         }
-        (Moments::Moved(_) | Moments::ByLines(_) | Moments::Counted, None) => Ok(vec![None]),
+        (TimeMapping::Moved(_) | TimeMapping::ByLines(_) | TimeMapping::Counted, None) => {
+            Ok(vec![None])
+        }
         // The reader ordered the events by timestamp.
-        (Moments::Recorded, None)
-            if !history.is_recorded()
+        (TimeMapping::Recorded, None)
+            if !history.is_native()
                 && !has_one_line_per_operation(history)
                 && lines_contradict_times(history)
-                && !is_written_when_done(history) =>
+                && !is_logged_on_completion(history) =>
         {
-            Ok(vec![Some(Order::Time), Some(Order::Lines)])
+            Ok(vec![Some(EventOrder::Time), Some(EventOrder::Lines)])
         }
-        (Moments::Recorded, None) => Ok(vec![None]),
+        (TimeMapping::Recorded, None) => Ok(vec![None]),
     }
 }
 
@@ -91,17 +93,17 @@ fn times_go_backwards_within_a_process(history: &History) -> bool {
 }
 
 /// An invocation or completion, as (line, time, operation index, is completion).
-type End = (u64, u64, u32, bool);
+type OperationEndpoint = (u64, u64, u32, bool);
 
 /// Returns all invocations and completions, sorted by line.
-fn ends(history: &History) -> Vec<End> {
-    let mut ends: Vec<End> = Vec::with_capacity(2 * history.operations.len());
-    for (operation, place) in history.operations.iter().zip(0..) {
-        ends.push((operation.invoke_line(), operation.invoked_ns, place, false));
+fn endpoints_by_line(history: &History) -> Vec<OperationEndpoint> {
+    let mut ends: Vec<OperationEndpoint> = Vec::with_capacity(2 * history.operations.len());
+    for (operation, index) in history.operations.iter().zip(0..) {
+        ends.push((operation.invoke_line(), operation.invoked_ns, index, false));
         if let (Some(line), Some(returned_ns)) =
             (operation.complete_line(), operation.returned_ns())
         {
-            ends.push((line, returned_ns, place, true));
+            ends.push((line, returned_ns, index, true));
         }
     }
     ends.sort_unstable();
@@ -110,29 +112,30 @@ fn ends(history: &History) -> Vec<End> {
 
 /// Returns all invocations and completions in line order, each encoded as twice the operation's
 /// index, plus one for a completion.
-fn in_line_order(history: &History) -> Vec<u32> {
+fn packed_endpoints_by_line(history: &History) -> Vec<u32> {
     const NO_END: u32 = u32::MAX;
     // If every endpoint has its own line, indexing by line avoids the sort.
     let placed = || {
-        let mut at_line = vec![NO_END; n_lines(history)? + 1];
-        for (operation, place) in history.operations.iter().zip(0_u32..) {
+        let mut at_line = vec![NO_END; last_operation_line(history)? + 1];
+        for (operation, index) in history.operations.iter().zip(0_u32..) {
             let completed = operation.returned_ns().and(operation.complete_line());
             for (line, side) in [Some(operation.invoke_line()), completed].into_iter().zip(0..) {
                 let Some(line) = line else { continue };
-                let before = std::mem::replace(&mut at_line[line as usize], 2 * place + side);
+                let before = std::mem::replace(&mut at_line[line as usize], 2 * index + side);
                 (before == NO_END).then_some(())?;
             }
         }
         at_line.retain(|end| *end != NO_END);
         Some(at_line)
     };
-    let sorted = || ends(history).iter().map(|end| 2 * end.2 + u32::from(end.3)).collect();
+    let sorted =
+        || endpoints_by_line(history).iter().map(|end| 2 * end.2 + u32::from(end.3)).collect();
     placed().unwrap_or_else(sorted)
 }
 
 /// Returns the last line that has an operation, or `None` if it is too large to index an array by,
 /// as a binary history can claim any line number.
-fn n_lines(history: &History) -> Option<usize> {
+fn last_operation_line(history: &History) -> Option<usize> {
     let last = |operation: &Operation| {
         operation.complete_line().unwrap_or_default().max(operation.invoke_line())
     };
@@ -142,7 +145,7 @@ fn n_lines(history: &History) -> Option<usize> {
 
 /// Returns whether both lines of each operation were written on completion: they are adjacent and
 /// in completion order, although operations overlap. The lines then add nothing to the timestamps.
-fn is_written_when_done(history: &History) -> bool {
+fn is_logged_on_completion(history: &History) -> bool {
     let mut last = (0, 0);
     let mut overlaps = false;
     let mut ended = history.operations.iter().map(|operation| {
@@ -158,8 +161,8 @@ fn is_written_when_done(history: &History) -> bool {
 }
 
 fn lines_contradict_times(history: &History) -> bool {
-    let Some(lines) = n_lines(history) else {
-        return !ends(history).is_sorted_by(|one, other| {
+    let Some(lines) = last_operation_line(history) else {
+        return !endpoints_by_line(history).is_sorted_by(|one, other| {
             one.1 < other.1 || (one.1 == other.1 && (!one.3 || other.3))
         });
     };
@@ -188,9 +191,9 @@ fn lines_contradict_times(history: &History) -> bool {
 }
 
 /// Rewrites the operations' times so that they follow `order`.
-pub(super) fn apply(history: &mut History, order: Order) {
+pub(super) fn apply_order(history: &mut History, order: EventOrder) {
     match order {
-        Order::Time => {
+        EventOrder::Time => {
             let moments = std::mem::take(&mut history.moments);
             for operation in &mut history.operations {
                 operation.invoked_ns = moments.recorded_ns(operation.invoked_ns);
@@ -200,26 +203,26 @@ pub(super) fn apply(history: &mut History, order: Order) {
             }
         }
         // The reader has already ordered these events by line.
-        Order::Lines if history.moments != Moments::Recorded => {}
-        Order::Lines => by_lines(history),
+        EventOrder::Lines if history.moments != TimeMapping::Recorded => {}
+        EventOrder::Lines => retime_by_lines(history),
     }
 }
 
-fn by_lines(history: &mut History) {
+fn retime_by_lines(history: &mut History) {
     let mut last_ns = None;
-    let order = in_line_order(history);
-    let mut told = Vec::with_capacity(order.len());
+    let order = packed_endpoints_by_line(history);
+    let mut mapping = Vec::with_capacity(order.len());
     for end in order {
         let (operation, is_completion) = (&mut history.operations[end as usize / 2], end % 2 == 1);
         let (line, at_ns) = match is_completion {
             true => (operation.complete_line, &mut operation.returned_ns),
             false => (operation.invoke_line, &mut operation.invoked_ns),
         };
-        let (line, told_ns) = (line.into(), *at_ns);
-        let time_ns = last_ns.map_or(0, |last_ns: u64| last_ns + 1).max(told_ns);
+        let (line, file_ns) = (line.into(), *at_ns);
+        let time_ns = last_ns.map_or(0, |last_ns: u64| last_ns + 1).max(file_ns);
         last_ns = Some(time_ns);
-        told.push(Placed { here_ns: time_ns, file_ns: told_ns, line });
+        mapping.push(LineOrderedEvent { here_ns: time_ns, file_ns, line });
         *at_ns = time_ns;
     }
-    history.moments = Moments::ByLines(told);
+    history.moments = TimeMapping::ByLines(mapping);
 }

@@ -7,61 +7,65 @@
 use rustc_hash::FxHashMap;
 use serde_json::value::RawValue;
 
-use super::{Given, Interpretation, Interpretations, interpretations, lasting};
-use crate::escape::visible;
-use crate::formats::records::name_of;
+use super::{
+    InterpretContext, Interpretation, InterpretationSet, enumerate_interpretations, leak_flag,
+};
+use crate::escape::printable;
+use crate::formats::records::json_to_name;
 use crate::history::History;
-use crate::history::error::ReadError;
+use crate::history::error::HistoryReadError;
 use crate::history::operation::{KeyId, Operation, Outcome};
 use crate::history::values::ValueId;
 
 /// Maximum length of a field name in a message, in characters.
-const SHOWN_CHARS_MAX: usize = 40;
+const EXCERPT_CHARS_MAX: usize = 40;
 
 /// An unrecognised field that may be part of the key, with the fields that definitely are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::formats) struct PossibleKey {
+pub(in crate::formats) struct PossibleKeyField {
     pub(in crate::formats) name: String,
-    pub(in crate::formats) others: Vec<String>,
+    pub(in crate::formats) key_fields: Vec<String>,
 }
 
 /// Interprets a history both with and without `field` as part of the key.
 ///
 /// # Errors
 /// As for [`enumerate_interpretations`].
-pub(super) fn with_possible_key(
+pub(super) fn interpret_with_possible_key(
     history: History,
-    field: &PossibleKey,
-    given: Given<'_>,
-    all: bool,
-) -> Result<(Interpretations, Vec<String>), ReadError> {
-    let PossibleKey { name, others } = field;
-    let shown = visible(name, SHOWN_CHARS_MAX);
-    let whole = without_part(history.clone(), !others.is_empty());
-    if !all || shows_no_key(&history) {
-        let (mut read, notes) = interpretations(whole, given, all)?;
-        read.ignored_fields.push(name.clone());
-        return Ok((read, notes));
+    field: &PossibleKeyField,
+    context: InterpretContext<'_>,
+    wants_all: bool,
+) -> Result<(InterpretationSet, Vec<String>), HistoryReadError> {
+    let PossibleKeyField { name, key_fields } = field;
+    let printable_name = printable(name, EXCERPT_CHARS_MAX);
+    let merged = drop_last_key_part(history.clone(), !key_fields.is_empty());
+    if !wants_all || reads_refute_key(&history) {
+        let (mut set, notes) = enumerate_interpretations(merged, context, wants_all)?;
+        set.ignored_fields.push(name.clone());
+        return Ok((set, notes));
     }
-    let (mut read, mut notes) = interpretations(history, given, all)?;
-    notes.push(format!("the field `{shown}` may be the key of the operations"));
-    let Ok((whole, _)) = interpretations(whole, given, all) else { return Ok((read, notes)) };
-    let flagged = |role: &str, reading: &mut Interpretation| {
-        let part = others.iter().filter(|_| role == "key").map(|name| format!("key={name}"));
-        let items = part.chain([format!("{role}={name}")]);
-        reading.flags.push(lasting(given.options.fields.option_with(items)));
+    let (mut set, mut notes) = enumerate_interpretations(history, context, wants_all)?;
+    notes.push(format!("the field `{printable_name}` may be the key of the operations"));
+    let Ok((merged, _)) = enumerate_interpretations(merged, context, wants_all) else {
+        return Ok((set, notes));
     };
-    std::iter::once(&mut read.main).chain(&mut read.others).for_each(|one| flagged("key", one));
-    let whole = std::iter::once(whole.main).chain(whole.others);
-    read.others.extend(whole.map(|mut one| {
-        flagged("ignore", &mut one);
+    let add_flag = |role: &str, interpretation: &mut Interpretation| {
+        let part = key_fields.iter().filter(|_| role == "key").map(|name| format!("key={name}"));
+        let items = part.chain([format!("{role}={name}")]);
+        interpretation.flags.push(leak_flag(context.options.fields.format_option_with(items)));
+    };
+    std::iter::once(&mut set.main).chain(&mut set.others).for_each(|one| add_flag("key", one));
+    let merged = std::iter::once(merged.main).chain(merged.others);
+    set.others.extend(merged.map(|mut one| {
+        add_flag("ignore", &mut one);
         one
     }));
-    Ok((read, notes))
+    Ok((set, notes))
 }
 
 /// Returns the history without the doubtful field, which is the last part of a composite key.
-fn without_part(mut history: History, has_others: bool) -> History {
+fn drop_last_key_part(mut history: History, has_others: bool) -> History {
     let keys = std::mem::take(&mut history.keys);
     let others = |name: &str| -> Option<String> {
         let name = Some(name).filter(|_| has_others)?;
@@ -70,7 +74,7 @@ fn without_part(mut history: History, has_others: bool) -> History {
         };
         parts.pop();
         Some(match parts[..] {
-            [one] => name_of(one.get()),
+            [one] => json_to_name(one.get()),
             _ => format!("[{}]", parts.iter().map(|part| part.get()).collect::<Vec<_>>().join(",")),
         })
     };
@@ -84,7 +88,7 @@ fn without_part(mut history: History, has_others: bool) -> History {
 
 /// Returns whether many reads returned a value that was written only under another key, so that the
 /// field is not a key. A store that mixes up its keys would cause only a few such reads.
-fn shows_no_key(history: &History) -> bool {
+fn reads_refute_key(history: &History) -> bool {
     // The key to which each value was written; `None` if there are several.
     let mut written: FxHashMap<ValueId, Option<Option<KeyId>>> = FxHashMap::default();
     let mut write = |value: ValueId, operation: &Operation| {

@@ -5,17 +5,17 @@ use std::hash::Hash;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::initial::{Appended, insert, is_read};
+use super::initial::{AppendedKeys, is_read_micro_op, prepend_operations};
 use super::transactions::TXN;
 use crate::history::History;
-use crate::history::micro_operations::parts;
-use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
+use crate::history::micro_operations::parse_known_micro_ops;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallId};
 use crate::history::values::ValueId;
 
 /// A value that was read before any write of it was invoked. Failed writes count too, since they
 /// explain where the value came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Unwritten {
+pub struct UnwrittenValue {
     returned_ns: u64,
     /// The key's name, or its JSON text in transactions.
     key: String,
@@ -23,20 +23,20 @@ pub struct Unwritten {
     pub value: String,
 }
 
-impl Unwritten {
+impl UnwrittenValue {
     /// Returns whether an earlier read returned null, which suggests that this is no initial value.
     pub(crate) fn follows_read_of_null(&self, history: &History) -> bool {
         history.operations.iter().any(|operation| {
-            (operation.f, operation.outcome) == (Function::Read, Outcome::Ok)
+            (operation.f, operation.outcome) == (OpFunction::Read, Outcome::Ok)
                 && operation.observed() == Some(ValueId::NULL)
                 && operation.returned_ns < self.returned_ns
         })
     }
 
     /// Returns the earliest unwritten value of each key, in time order.
-    pub fn of(history: &History) -> Vec<Unwritten> {
+    pub fn find_all(history: &History) -> Vec<UnwrittenValue> {
         let is_txn = |operation: &Operation| history.function(operation) == TXN;
-        let has_ranges = has_ranges(history);
+        let has_ranges = has_multi_key_operations(history);
         if history.functions.find(TXN).is_some()
             && !has_ranges
             && !history.operations.iter().all(is_txn)
@@ -44,9 +44,9 @@ impl Unwritten {
             // Transactions may read what the other operations wrote, and vice versa.
             return Vec::new();
         }
-        let appended = Appended::of(history);
-        let mut registers: Values<Option<KeyId>, ValueId> = Values::default();
-        let mut transactions: Values<String, String> = Values::default();
+        let appended = AppendedKeys::from_history(history);
+        let mut registers: AccessTimes<Option<KeyId>, ValueId> = AccessTimes::default();
+        let mut transactions: AccessTimes<String, String> = AccessTimes::default();
         for operation in &history.operations {
             let (key, argument, invoked_ns) =
                 (operation.key, operation.argument, operation.invoked_ns);
@@ -54,37 +54,41 @@ impl Unwritten {
             match operation.f {
                 // The value of an appended key comes from all its appends, not from a single write.
                 _ if appended.keys.contains(&key) => {}
-                Function::Read => {
+                OpFunction::Read => {
                     let seen = operation.observed().filter(|&seen| seen != ValueId::NULL);
-                    registers.saw(returned_ns, seen.map(|seen| (key, seen)));
+                    registers.record_read(returned_ns, seen.map(|seen| (key, seen)));
                 }
-                Function::Write => registers.wrote(invoked_ns, (key, argument)),
-                Function::Cas => {
+                OpFunction::Write => registers.record_write(invoked_ns, (key, argument)),
+                OpFunction::Cas => {
                     if let Some((expected, new)) = history.values.pair(argument) {
-                        registers.wrote(invoked_ns, (key, new));
-                        registers.saw(
+                        registers.record_write(invoked_ns, (key, new));
+                        registers.record_read(
                             returned_ns,
                             Some((key, expected)).filter(|_| expected != ValueId::NULL),
                         );
                     }
                 }
-                Function::Other(_) if history.function(operation) == TXN => {
+                OpFunction::Other(_) if history.function(operation) == TXN => {
                     let text = |value: ValueId| history.value(value);
-                    for [f, key, value] in parts(&text(argument)).unwrap_or_default() {
-                        if !is_read(f) {
-                            transactions.wrote(invoked_ns, (key.to_owned(), value.to_owned()));
+                    for [f, key, value] in
+                        parse_known_micro_ops(&text(argument)).unwrap_or_default()
+                    {
+                        if !is_read_micro_op(f) {
+                            transactions
+                                .record_write(invoked_ns, (key.to_owned(), value.to_owned()));
                         }
                     }
                     let seen = operation.observed().map(text).unwrap_or_default();
-                    let reads = parts(&seen).unwrap_or_default().into_iter();
+                    let reads = parse_known_micro_ops(&seen).unwrap_or_default().into_iter();
                     let is_value = |[f, key, value]: &[&str; 3]| {
-                        is_read(f) && *value != "null" && !appended.of_txn.contains(*key)
+                        is_read_micro_op(f) && *value != "null" && !appended.txn_keys.contains(*key)
                     };
                     for [_, key, value] in reads.filter(is_value) {
-                        transactions.saw(returned_ns, Some((key.to_owned(), value.to_owned())));
+                        transactions
+                            .record_read(returned_ns, Some((key.to_owned(), value.to_owned())));
                     }
                 }
-                Function::Other(_) => {}
+                OpFunction::Other(_) => {}
             }
         }
         if has_ranges {
@@ -93,59 +97,64 @@ impl Unwritten {
                 let key = key.and_then(|key| history.keys.get(key.index())).unwrap_or_default();
                 (serde_json::Value::from(key).to_string(), history.value(value).into_owned())
             };
-            let Values { written, read } = std::mem::take(&mut registers);
-            written.into_iter().for_each(|(what, ns)| transactions.wrote(ns, as_text(what)));
-            read.into_iter().for_each(|(ns, what)| transactions.saw(Some(ns), Some(as_text(what))));
+            let AccessTimes { written, read } = std::mem::take(&mut registers);
+            written
+                .into_iter()
+                .for_each(|(entry, ns)| transactions.record_write(ns, as_text(entry)));
+            read.into_iter()
+                .for_each(|(ns, entry)| transactions.record_read(Some(ns), Some(as_text(entry))));
         }
-        let of_registers =
-            registers.unwritten().into_iter().map(|(returned_ns, (key, value))| Unwritten {
-                returned_ns,
-                key: key
-                    .and_then(|key| history.keys.get(key.index()))
-                    .unwrap_or_default()
-                    .to_owned(),
-                value: history.value(value).into_owned(),
+        let from_registers =
+            registers.into_unwritten().into_iter().map(|(returned_ns, (key, value))| {
+                UnwrittenValue {
+                    returned_ns,
+                    key: key
+                        .and_then(|key| history.keys.get(key.index()))
+                        .unwrap_or_default()
+                        .to_owned(),
+                    value: history.value(value).into_owned(),
+                }
             });
-        let of_transactions = transactions
-            .unwritten()
+        let from_transactions = transactions
+            .into_unwritten()
             .into_iter()
-            .map(|(returned_ns, (key, value))| Unwritten { returned_ns, key, value });
-        of_registers.chain(of_transactions).collect()
+            .map(|(returned_ns, (key, value))| UnwrittenValue { returned_ns, key, value });
+        from_registers.chain(from_transactions).collect()
     }
 }
 
 /// Returns whether normalisation turned multi-key operations into transactions.
-pub(crate) fn has_ranges(history: &History) -> bool {
+pub(crate) fn has_multi_key_operations(history: &History) -> bool {
     history.annotations().is_some_and(|annotations| annotations.multi_key_field.is_some())
 }
 
 /// The time of the first write, and the times of all reads, of each key-value pair.
-struct Values<K, V> {
+struct AccessTimes<K, V> {
     written: FxHashMap<(K, V), u64>,
     read: Vec<(u64, (K, V))>,
 }
 
-impl<K, V> Default for Values<K, V> {
+impl<K, V> Default for AccessTimes<K, V> {
     fn default() -> Self {
-        Values { written: FxHashMap::default(), read: Vec::new() }
+        AccessTimes { written: FxHashMap::default(), read: Vec::new() }
     }
 }
 
-impl<K: Hash + Ord + Clone, V: Hash + Ord> Values<K, V> {
-    fn wrote(&mut self, invoked_ns: u64, what: (K, V)) {
-        let first_ns = self.written.entry(what).or_insert(invoked_ns);
+impl<K: Hash + Ord + Clone, V: Hash + Ord> AccessTimes<K, V> {
+    fn record_write(&mut self, invoked_ns: u64, entry: (K, V)) {
+        let first_ns = self.written.entry(entry).or_insert(invoked_ns);
         *first_ns = invoked_ns.min(*first_ns);
     }
 
-    fn saw(&mut self, returned_ns: Option<u64>, what: Option<(K, V)>) {
-        self.read.extend(returned_ns.zip(what));
+    fn record_read(&mut self, returned_ns: Option<u64>, entry: Option<(K, V)>) {
+        self.read.extend(returned_ns.zip(entry));
     }
 
     /// Returns the first value of each key that was read before any write of it was invoked.
-    fn unwritten(mut self) -> Vec<(u64, (K, V))> {
+    fn into_unwritten(mut self) -> Vec<(u64, (K, V))> {
         let written = &self.written;
-        self.read.retain(|(returned_ns, what)| {
-            written.get(what).is_none_or(|first_ns| first_ns > returned_ns)
+        self.read.retain(|(returned_ns, entry)| {
+            written.get(entry).is_none_or(|first_ns| first_ns > returned_ns)
         });
         self.read.sort_unstable();
         let mut known = FxHashSet::default();
@@ -156,7 +165,7 @@ impl<K: Hash + Ord + Clone, V: Hash + Ord> Values<K, V> {
 
 /// Returns a copy of the history that starts with a write of each unwritten value. Returns `None`
 /// if the history is empty or the writes cannot be represented.
-pub fn with_first_writes(history: &History, unwritten: &[Unwritten]) -> Option<History> {
+pub fn with_initial_writes(history: &History, unwritten: &[UnwrittenValue]) -> Option<History> {
     let mut history = history.clone();
     let process = history.operations.iter().map(|operation| operation.process).max()?;
     let txn = history.functions.find(TXN).and_then(SmallId::new);
@@ -164,10 +173,10 @@ pub fn with_first_writes(history: &History, unwritten: &[Unwritten]) -> Option<H
     for (first, process) in unwritten.iter().zip(process.checked_add(1)?..) {
         let (f, key, argument) = match txn {
             Some(txn) => {
-                (Function::Other(txn), None, format!("[[\"w\",{},{}]]", first.key, first.value))
+                (OpFunction::Other(txn), None, format!("[[\"w\",{},{}]]", first.key, first.value))
             }
             None => (
-                Function::Write,
+                OpFunction::Write,
                 history.keys.find(&first.key).and_then(KeyId::new),
                 first.value.clone(),
             ),
@@ -185,6 +194,6 @@ pub fn with_first_writes(history: &History, unwritten: &[Unwritten]) -> Option<H
             ..history.operations[0]
         });
     }
-    insert(&mut history, writes);
+    prepend_operations(&mut history, writes);
     Some(history)
 }

@@ -3,21 +3,21 @@
 
 use rustc_hash::FxHashSet;
 
-use super::{Pass, SHOWN_CHARS_MAX, answer_term};
-use crate::escape::visible;
+use super::{Normalizer, SHOWN_CHARS_MAX, response_term};
+use crate::escape::printable;
 use crate::formats::interpret::is_acknowledgement;
-use crate::formats::records::name_of;
-use crate::history::operation::{Function, KeyId, Operation, Outcome};
+use crate::formats::records::json_to_name;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::history::vocabulary::Term;
-use crate::model::Value;
+use crate::history::vocabulary::VocabularyTerm;
+use crate::model::ModelValue;
 
 /// The name by which `--fields` refers to the result of a delete, whichever field holds it.
 const RESULT: &str = "result";
 
 /// The meaning of the values that deletes return.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum DeleteResults {
+enum DeleteResultKind {
     /// The result only acknowledges the delete.
     Acknowledgements,
     /// The result is `true` or 1 if the key existed.
@@ -26,7 +26,7 @@ enum DeleteResults {
     OldValues,
 }
 
-impl Pass<'_> {
+impl Normalizer<'_> {
     /// Turns each read or delete that found no key into a read of the absent value.
     pub(super) fn apply_absence(&mut self) {
         let written = self.written_values();
@@ -40,37 +40,37 @@ impl Pass<'_> {
             if self.covers_several_keys(&operation) {
                 continue;
             }
-            if self.found_nothing(&operation, &written)
-                && self.complete(&mut operation, Outcome::Ok)
+            if self.reports_missing_key(&operation, &written)
+                && self.set_outcome(&mut operation, Outcome::Ok)
             {
                 let origin = if is_read {
                     "a read that found no key"
                 } else {
                     "a `delete` that found no key"
                 };
-                self.history.annotations_mut().keep_origin(&operation, origin);
-                operation.f = if is_read { operation.f } else { Function::Read };
-                (operation.argument, operation.observed) = (ValueId::NULL, self.absent());
+                self.history.annotations_mut().record_origin(&operation, origin);
+                operation.f = if is_read { operation.f } else { OpFunction::Read };
+                (operation.argument, operation.observed) = (ValueId::NULL, self.absent_value());
                 operation.error_kind = None;
                 self.history.operations[index] = operation;
             }
         }
     }
 
-    fn found_nothing(
+    fn reports_missing_key(
         &mut self,
         operation: &Operation,
         written: &FxHashSet<(Option<KeyId>, ValueId)>,
     ) -> bool {
-        if let Some((Term::Absent, word)) = self.answer(operation) {
+        if let Some((VocabularyTerm::Absent, word)) = self.classify_response(operation) {
             // Ambiguous: `fail` says that the operation did not happen, but its error reports an
             // observation.
-            if operation.outcome == Outcome::Fail && !self.is_given(&word) {
-                self.ask(format!("absent={word}"), format!("fail={word}"));
+            if operation.outcome == Outcome::Fail && !self.is_user_mapped(&word) {
+                self.record_ambiguity(format!("absent={word}"), format!("fail={word}"));
             }
             return true;
         }
-        let found = self.take(operation, Term::Found).map(|field| field.json);
+        let found = self.use_field(operation, VocabularyTerm::Found).map(|field| field.json);
         if operation.outcome != Outcome::Ok {
             return false;
         }
@@ -78,7 +78,10 @@ impl Pass<'_> {
         let result = operation.observed().filter(|it| !written.contains(&(operation.key, *it)));
         let text = result.map(|result| self.history.value(result)).unwrap_or_default();
         let is_status = text.starts_with('"')
-            && matches!(answer_term(&name_of(&text), self.context.given), Some((Term::Absent, _)));
+            && matches!(
+                response_term(&json_to_name(&text), self.context.mapping),
+                Some((VocabularyTerm::Absent, _))
+            );
         is_status || matches!(found, Some("false" | "0"))
     }
 
@@ -96,36 +99,39 @@ impl Pass<'_> {
         }
         let results: Vec<(usize, Option<ValueId>)> =
             deletes.iter().map(|&index| (index, self.delete_result(index))).collect();
-        let reading = self.read_delete_results(&results);
+        let reading = self.classify_delete_results(&results);
         for (index, result) in results {
             let mut operation = self.history.operations[index];
             let text = result.map(|result| self.history.value(result).into_owned());
-            let is_found = self.fields.get(&operation, Term::Found).is_some_and(|it| it.is_set());
-            let absent = self.absent();
-            if let Some(text) = text.as_ref().filter(|_| reading != DeleteResults::Acknowledgements)
+            let is_found =
+                self.fields.get(&operation, VocabularyTerm::Found).is_some_and(|it| it.is_set());
+            let absent = self.absent_value();
+            if let Some(text) =
+                text.as_ref().filter(|_| reading != DeleteResultKind::Acknowledgements)
             {
-                let origin = format!("a `delete` that returned {}", visible(text, SHOWN_CHARS_MAX));
-                self.history.annotations_mut().keep_origin(&operation, origin);
+                let origin =
+                    format!("a `delete` that returned {}", printable(text, SHOWN_CHARS_MAX));
+                self.history.annotations_mut().record_origin(&operation, origin);
             }
             match (reading, text.as_deref(), result) {
                 // The delete's condition failed; the `conditions` module interprets that.
                 (_, Some("false" | "0"), _) if self.has_condition(&operation) => {
                     operation.observed = result.unwrap_or(operation.observed);
                 }
-                (DeleteResults::Flags, Some("false" | "0"), _)
-                | (DeleteResults::OldValues, None, _) => {
-                    (operation.f, operation.observed) = (Function::Read, absent);
+                (DeleteResultKind::Flags, Some("false" | "0"), _)
+                | (DeleteResultKind::OldValues, None, _) => {
+                    (operation.f, operation.observed) = (OpFunction::Read, absent);
                 }
-                (DeleteResults::OldValues, _, Some(old)) => {
-                    operation.f = Function::Cas;
-                    operation.argument = self.history.values.pair_of(old, absent);
+                (DeleteResultKind::OldValues, _, Some(old)) => {
+                    operation.f = OpFunction::Cas;
+                    operation.argument = self.history.values.intern_pair(old, absent);
                     operation.observed = operation.argument;
                     self.history.annotations_mut().has_conditions = true;
                 }
-                _ if is_found || (reading == DeleteResults::Flags && result.is_some()) => {
+                _ if is_found || (reading == DeleteResultKind::Flags && result.is_some()) => {
                     self.history
                         .annotations_mut()
-                        .detail_mut(&operation, RESULT)
+                        .metadata_mut(&operation, RESULT)
                         .requires_presence = true;
                 }
                 _ => {}
@@ -138,7 +144,9 @@ impl Pass<'_> {
     /// argument.
     fn delete_result(&mut self, index: usize) -> Option<ValueId> {
         let operation = self.history.operations[index];
-        let field = self.take(&operation, Term::Deleted).filter(|field| field.json != "null");
+        let field = self
+            .use_field(&operation, VocabularyTerm::Deleted)
+            .filter(|field| field.json != "null");
         if let Some(field) = field {
             return self.history.values.intern(field.json).ok();
         }
@@ -148,28 +156,32 @@ impl Pass<'_> {
         if text.starts_with('{') {
             let members: serde_json::Map<String, serde_json::Value> =
                 serde_json::from_str(&text).ok()?;
-            let says_it =
-                |name: &str| matches!(Term::from_field(name), Some(Term::Deleted | Term::Found));
-            if let Some((_, flag)) = members.iter().find(|(name, _)| says_it(name)) {
+            let is_result_field = |name: &str| {
+                matches!(
+                    VocabularyTerm::from_field(name),
+                    Some(VocabularyTerm::Deleted | VocabularyTerm::Found)
+                )
+            };
+            if let Some((_, flag)) = members.iter().find(|(name, _)| is_result_field(name)) {
                 return self.history.values.intern(&flag.to_string()).ok();
             }
         }
         (text == "true" || !(is_acknowledgement(&text) || text == "\"\"")).then_some(result)
     }
 
-    fn read_delete_results(&self, results: &[(usize, Option<ValueId>)]) -> DeleteResults {
+    fn classify_delete_results(&self, results: &[(usize, Option<ValueId>)]) -> DeleteResultKind {
         let history = &*self.history;
         let results: Vec<(&Operation, ValueId)> = results
             .iter()
             .filter_map(|&(index, it)| Some((&history.operations[index], it?)))
             .collect();
-        if results.is_empty() || self.context.given.name_of(Term::Ack).is_some() {
-            return DeleteResults::Acknowledgements;
+        if results.is_empty() || self.context.mapping.name_for_term(VocabularyTerm::Ack).is_some() {
+            return DeleteResultKind::Acknowledgements;
         }
         let all =
             |texts: &[&str]| results.iter().all(|(_, it)| texts.contains(&&*history.value(*it)));
-        let is_named = self.context.given.name_of(Term::Deleted).is_some()
-            || self.fields.get(results[0].0, Term::Deleted).is_some();
+        let is_named = self.context.mapping.name_for_term(VocabularyTerm::Deleted).is_some()
+            || self.fields.get(results[0].0, VocabularyTerm::Deleted).is_some();
         let written = self.written_values();
         let are_written = results.iter().all(|(it, value)| written.contains(&(it.key, *value)));
         let is_scalar =
@@ -179,24 +191,24 @@ impl Pass<'_> {
             // acknowledgement.
             let first = results[0].1;
             let acknowledges = |operation: &Operation| {
-                operation.f == Function::Write
+                operation.f == OpFunction::Write
                     && operation.argument != first
                     && operation.observed() == Some(first)
             };
             let is_constant = results.iter().all(|(_, result)| *result == first);
-            let is_refusal = Value::of(history, first).integer() == Some(0);
+            let is_refusal = ModelValue::from_id(history, first).integer() == Some(0);
             let is_doubtful =
                 is_constant && (is_refusal || history.operations.iter().any(acknowledges));
-            (DeleteResults::Flags, !is_doubtful)
+            (DeleteResultKind::Flags, !is_doubtful)
         } else if are_written || results.iter().all(is_scalar) {
             // Small integers may be revisions that happen to equal written values.
             let is_number = results.iter().any(|(_, result)| result.integer().is_some());
-            (DeleteResults::OldValues, are_written && !is_number)
+            (DeleteResultKind::OldValues, are_written && !is_number)
         } else {
-            return DeleteResults::Acknowledgements;
+            return DeleteResultKind::Acknowledgements;
         };
         if !(is_certain || is_named) {
-            self.ask(format!("deleted={RESULT}"), format!("ack={RESULT}"));
+            self.record_ambiguity(format!("deleted={RESULT}"), format!("ack={RESULT}"));
         }
         reading
     }
@@ -204,8 +216,10 @@ impl Pass<'_> {
     /// Returns every key-value pair that some operation tried to write.
     pub(super) fn written_values(&self) -> FxHashSet<(Option<KeyId>, ValueId)> {
         let written = |operation: &Operation| match operation.f {
-            Function::Write => Some((operation.key, operation.argument)),
-            Function::Cas => Some((operation.key, self.history.values.pair(operation.argument)?.1)),
+            OpFunction::Write => Some((operation.key, operation.argument)),
+            OpFunction::Cas => {
+                Some((operation.key, self.history.values.pair(operation.argument)?.1))
+            }
             _ => None,
         };
         self.history.operations.iter().filter_map(written).collect()

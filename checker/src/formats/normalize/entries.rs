@@ -4,74 +4,75 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use super::Pass;
-use super::ranges::Access;
-use crate::formats::edn::json::form_of;
-use crate::formats::records::name_of;
-use crate::formats::{Format, keys};
+use super::Normalizer;
+use super::ranges::BatchAccess;
+use crate::formats::edn::json::json_to_form;
+use crate::formats::records::json_to_name;
+use crate::formats::{HistoryFormat, keys};
 use crate::history::extra_fields::object_fields;
 use crate::history::operation::{Operation, Outcome};
 use crate::history::vocabulary::same_name;
 
 /// Key names with their values as JSON text.
-pub(super) type Entries = Vec<(String, String)>;
+pub(super) type KeyValuePairs = Vec<(String, String)>;
 
 /// Splits a JSON array into the text of its items; `None` if it is no array.
-pub(super) fn items(json: &str) -> Option<Vec<&str>> {
+pub(super) fn json_array_items(json: &str) -> Option<Vec<&str>> {
     let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
     Some(items.into_iter().map(RawValue::get).collect())
 }
 
-impl Pass<'_> {
+impl Normalizer<'_> {
     /// Converts a key from JSON text to the name that the file's reader would give it.
     pub(super) fn key_name(&self, json: &str) -> String {
         match self.context.format {
-            Format::Edn | Format::PorcupineKv if !self.context.open.has_translated_functions => {
-                keys::name_of(&form_of(json))
+            HistoryFormat::Edn | HistoryFormat::PorcupineKv
+                if !self.context.ambiguities.has_translated_functions =>
+            {
+                keys::key_to_name(&json_to_form(json))
             }
-            _ => name_of(json),
+            _ => json_to_name(json),
         }
     }
 
     /// Returns the keys that an operation names, with the values that it read or wrote. Returns
     /// `None` if the values have no known shape.
-    pub(super) fn entries(&self, operation: &Operation) -> Option<Entries> {
-        let access = self.access(operation).filter(|_| self.is_key_value)?;
-        let is_unanswered = access == Access::Read && operation.outcome != Outcome::Ok;
-        let value = if access == Access::Read { operation.observed } else { operation.argument };
+    pub(super) fn key_value_pairs(&self, operation: &Operation) -> Option<KeyValuePairs> {
+        let access = self.key_access(operation).filter(|_| self.is_key_value)?;
+        let is_unanswered = access == BatchAccess::Read && operation.outcome != Outcome::Ok;
+        let value =
+            if access == BatchAccess::Read { operation.observed } else { operation.argument };
         let (value, argument) = (self.history.value(value), self.history.value(operation.argument));
         if self.range_field(operation).is_some() {
-            let has_no_entries = is_unanswered || access == Access::Delete || value == "null";
-            return if has_no_entries { Some(Vec::new()) } else { self.pairs(&value) };
+            let has_no_entries = is_unanswered || access == BatchAccess::Delete || value == "null";
+            return if has_no_entries { Some(Vec::new()) } else { self.parse_pairs(&value) };
         }
-        let Some(keys) = self
-            .key_list(operation)
-            .map(|field| field.json)
-            .or_else(|| (access != Access::Write && operation.key.is_none()).then_some(&*argument))
-        else {
-            return self.pairs(&value).filter(|_| access == Access::Write);
+        let Some(keys) = self.key_list_field(operation).map(|field| field.json).or_else(|| {
+            (access != BatchAccess::Write && operation.key.is_none()).then_some(&*argument)
+        }) else {
+            return self.parse_pairs(&value).filter(|_| access == BatchAccess::Write);
         };
-        let keys = items(keys)?.into_iter().map(|key| self.key_name(key));
-        if is_unanswered || access == Access::Delete {
+        let keys = json_array_items(keys)?.into_iter().map(|key| self.key_name(key));
+        if is_unanswered || access == BatchAccess::Delete {
             return Some(keys.map(|key| (key, "null".to_owned())).collect());
         }
         if value.starts_with('{') {
-            let found: BTreeMap<String, String> = self.pairs(&value)?.into_iter().collect();
+            let found: BTreeMap<String, String> = self.parse_pairs(&value)?.into_iter().collect();
             let entry =
                 |key: String| (key.clone(), found.get(&key).map_or("null", |it| it).to_owned());
             return Some(keys.map(entry).collect());
         }
-        let values = items(&value).filter(|values| values.len() == keys.len())?;
+        let values = json_array_items(&value).filter(|values| values.len() == keys.len())?;
         Some(keys.zip(values.into_iter().map(str::to_owned)).collect())
     }
 
     /// Parses `{"a": 1}`, `[["a", 1]]` or `[{"key": "a", "value": 1}]` into key-value pairs.
-    fn pairs(&self, json: &str) -> Option<Entries> {
+    fn parse_pairs(&self, json: &str) -> Option<KeyValuePairs> {
         if json.starts_with('{') {
             let members = object_fields(json.as_bytes()).ok()?;
             return match &members[..] {
                 // An EDN map whose keys are not names is encoded as `{"map": [[key, value], …]}`.
-                [(name, pairs)] if name.as_str() == "map" => self.pairs(pairs.get()),
+                [(name, pairs)] if name.as_str() == "map" => self.parse_pairs(pairs.get()),
                 _ => {
                     let key =
                         |name: &str| self.key_name(&serde_json::Value::from(name).to_string());
@@ -85,7 +86,7 @@ impl Pass<'_> {
             };
         }
         let entry = |item: &str| {
-            if let Some(&[key, value]) = items(item).as_deref() {
+            if let Some(&[key, value]) = json_array_items(item).as_deref() {
                 return Some((self.key_name(key), value.to_owned()));
             }
             let members = object_fields(item.as_bytes()).ok()?;
@@ -97,6 +98,6 @@ impl Pass<'_> {
             };
             Some((self.key_name(member("key")?), member("value")?.to_owned()))
         };
-        items(json)?.into_iter().map(entry).collect()
+        json_array_items(json)?.into_iter().map(entry).collect()
     }
 }

@@ -6,63 +6,66 @@
 
 use rustc_hash::FxHashMap;
 
-use super::{Field, Pass, step};
-use crate::history::error::ReadError;
-use crate::history::operation::{Function, NEVER_NS, Operation, Outcome};
+use super::{Normalizer, OperationField, format_micro_op};
+use crate::history::error::HistoryReadError;
+use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
-use crate::history::vocabulary::{Term, same_name};
+use crate::history::vocabulary::{VocabularyTerm, same_name};
 use crate::sorting::LightSort as _;
 
 /// A statement that starts or ends a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Control {
+enum TxnControl {
     Begin,
     Commit,
     Abort,
 }
 
-const CONTROLS: [(Control, &[&str]); 3] = [
-    (Control::Begin, &["begin", "start", "start_transaction"]),
-    (Control::Commit, &["commit"]),
-    (Control::Abort, &["abort", "rollback"]),
+const CONTROLS: [(TxnControl, &[&str]); 3] = [
+    (TxnControl::Begin, &["begin", "start", "start_transaction"]),
+    (TxnControl::Commit, &["commit"]),
+    (TxnControl::Abort, &["abort", "rollback"]),
 ];
 
-impl<'a> Pass<'a> {
-    fn control(&self, operation: &Operation) -> Option<Control> {
-        let Function::Other(_) = operation.f else { return None };
+impl<'a> Normalizer<'a> {
+    fn control_statement(&self, operation: &Operation) -> Option<TxnControl> {
+        let OpFunction::Other(_) = operation.f else { return None };
         let f = self.history.function(operation);
-        let is_it = |names: &[&str]| names.iter().any(|name| same_name(name, f));
-        CONTROLS.into_iter().find(|(_, names)| is_it(names)).map(|(control, _)| control)
+        let has_name = |names: &[&str]| names.iter().any(|name| same_name(name, f));
+        CONTROLS.into_iter().find(|(_, names)| has_name(names)).map(|(control, _)| control)
     }
 
     /// Replaces all operations by their transactions. Returns false, leaving the operations
     /// unchanged, if no rows belong together or some row cannot be a micro-operation.
-    pub(super) fn group_transactions(&mut self) -> Result<bool, ReadError> {
-        if !self.fields.has_any(&[Term::Transaction]) {
+    pub(super) fn group_transactions(&mut self) -> Result<bool, HistoryReadError> {
+        if !self.fields.has_any(&[VocabularyTerm::Transaction]) {
             return Ok(false);
         }
-        let groups = self.groups();
+        let groups = self.group_rows();
         let is_grouped =
-            |rows: &&Vec<Operation>| rows.len() > 1 || self.control(&rows[0]).is_some();
+            |rows: &&Vec<Operation>| rows.len() > 1 || self.control_statement(&rows[0]).is_some();
         let first = groups.iter().find(is_grouped).map(|rows| rows[0]);
-        let Some((first, field)) = first.and_then(|it| Some((it, self.identifier(&it)?))) else {
+        let Some((first, field)) = first.and_then(|it| Some((it, self.transaction_id(&it)?)))
+        else {
             return Ok(false);
         };
         let is_step = |row: &Operation| {
             let is_known =
                 matches!(self.history.function(row), "read" | "write" | "delete" | "append");
-            (is_known && !self.covers_several_keys(row)) || self.control(row).is_some()
+            (is_known && !self.covers_several_keys(row)) || self.control_statement(row).is_some()
         };
         if let Some(other) = self.history.operations.iter().find(|row| !is_step(row)).copied() {
-            let row = if self.identifier(&other).is_some() { other } else { first };
-            self.leave_unchecked(&row, field, Term::Transaction);
+            let row = if self.transaction_id(&other).is_some() { other } else { first };
+            self.report_unchecked(&row, field, VocabularyTerm::Transaction);
             return Ok(false);
         }
-        let has_commits =
-            groups.iter().flatten().any(|it| self.control(it) == Some(Control::Commit));
+        let has_commits = groups
+            .iter()
+            .flatten()
+            .any(|it| self.control_statement(it) == Some(TxnControl::Commit));
         let mut transactions = Vec::with_capacity(groups.len());
         for rows in &groups {
-            transactions.extend(self.transaction(rows, has_commits)?);
+            transactions.extend(self.build_transaction(rows, has_commits)?);
         }
         transactions.light_sort_by_key(|transaction| transaction.invoke_line);
         self.history.operations = transactions;
@@ -70,33 +73,33 @@ impl<'a> Pass<'a> {
         Ok(true)
     }
 
-    fn identifier(&self, operation: &Operation) -> Option<Field<'a>> {
-        let field = self.fields.get(operation, Term::Transaction);
+    fn transaction_id(&self, operation: &Operation) -> Option<OperationField<'a>> {
+        let field = self.fields.get(operation, VocabularyTerm::Transaction);
         field.filter(|field| !matches!(field.json, "null" | "\"\"") && !field.json.starts_with('['))
     }
 
     /// Returns the rows of each transaction. A row without an ID is a transaction by itself.
-    fn groups(&mut self) -> Vec<Vec<Operation>> {
+    fn group_rows(&mut self) -> Vec<Vec<Operation>> {
         let mut rows = self.history.operations.clone();
         rows.light_sort_by_key(|row| row.invoked_ns);
         let mut groups: Vec<Vec<Operation>> = Vec::new();
         let mut open: FxHashMap<(String, &str), usize> = FxHashMap::default();
         for row in rows {
-            let Some(field) = self.identifier(&row) else {
+            let Some(field) = self.transaction_id(&row) else {
                 groups.push(vec![row]);
                 continue;
             };
             self.mark_applied(field.name);
-            let process = match self.context.open.lacks_processes {
+            let process = match self.context.ambiguities.lacks_processes {
                 true => String::new(),
                 false => self.history.process_name(row.process).into_owned(),
             };
             let id = (process, field.json);
             // A rollback after a failed commit still belongs to the same transaction.
             let has_ended = |index: &usize| {
-                let last = groups[*index].last().and_then(|last| self.control(last));
-                matches!(last, Some(Control::Commit | Control::Abort))
-                    && self.control(&row) != Some(Control::Abort)
+                let last = groups[*index].last().and_then(|last| self.control_statement(last));
+                matches!(last, Some(TxnControl::Commit | TxnControl::Abort))
+                    && self.control_statement(&row) != Some(TxnControl::Abort)
             };
             match open.get(&id).copied().filter(|index| !has_ended(index)) {
                 Some(index) => groups[index].push(row),
@@ -109,14 +112,16 @@ impl<'a> Pass<'a> {
         groups
     }
 
-    fn outcome(&self, rows: &[Operation], has_commits: bool) -> Outcome {
-        let row_of = |control| rows.iter().find(|row| self.control(row) == Some(control));
-        let changes =
-            || rows.iter().filter(|it| it.f != Function::Read && self.control(it).is_none());
-        let outcome = match (row_of(Control::Commit), row_of(Control::Abort)) {
+    fn transaction_outcome(&self, rows: &[Operation], has_commits: bool) -> Outcome {
+        let row_of = |control| rows.iter().find(|row| self.control_statement(row) == Some(control));
+        let changes = || {
+            rows.iter()
+                .filter(|it| it.f != OpFunction::Read && self.control_statement(it).is_none())
+        };
+        let outcome = match (row_of(TxnControl::Commit), row_of(TxnControl::Abort)) {
             (Some(commit), _) => commit.outcome,
             (None, Some(_)) => Outcome::Fail,
-            _ if has_commits && self.identifier(&rows[0]).is_some() => Outcome::Unknown,
+            _ if has_commits && self.transaction_id(&rows[0]).is_some() => Outcome::Unknown,
             _ if rows.iter().all(|row| row.outcome == Outcome::Ok) => Outcome::Ok,
             _ if rows.iter().all(|row| row.outcome == Outcome::Fail) => Outcome::Fail,
             _ => Outcome::Unknown,
@@ -128,16 +133,16 @@ impl<'a> Pass<'a> {
     }
 
     /// Builds a transaction from its rows; `None` if it has no micro-operations.
-    fn transaction(
+    fn build_transaction(
         &mut self,
         rows: &[Operation],
         has_commits: bool,
-    ) -> Result<Option<Operation>, ReadError> {
-        let outcome = self.outcome(rows, has_commits);
-        let (mut asked, mut seen) = (Vec::new(), Vec::new());
+    ) -> Result<Option<Operation>, HistoryReadError> {
+        let outcome = self.transaction_outcome(rows, has_commits);
+        let (mut invoked, mut completed) = (Vec::new(), Vec::new());
         for row in rows {
-            self.leave_condition_unchecked(row);
-            self.leave_expiry_unchecked(row);
+            self.report_unchecked_condition(row);
+            self.report_unchecked_expiry(row);
             let history = &*self.history;
             let key = history.key(row).unwrap_or_default();
             let (f, value) = match history.function(row) {
@@ -150,10 +155,10 @@ impl<'a> Pass<'a> {
                 _ => continue,
             };
             let value = history.value(value);
-            asked.push(step(f, key, if f == "r" { "null" } else { &value }));
-            seen.push(step(f, key, &value));
+            invoked.push(format_micro_op(f, key, if f == "r" { "null" } else { &value }));
+            completed.push(format_micro_op(f, key, &value));
         }
-        let Some(last) = rows.last().filter(|_| !asked.is_empty()) else { return Ok(None) };
+        let Some(last) = rows.last().filter(|_| !invoked.is_empty()) else { return Ok(None) };
         let end_ns = rows.iter().map(|row| row.returned_ns().unwrap_or(row.invoked_ns)).max();
         let mut transaction = Operation {
             returned_ns: end_ns.filter(|_| outcome != Outcome::Unknown).unwrap_or(NEVER_NS),
@@ -162,7 +167,7 @@ impl<'a> Pass<'a> {
             outcome,
             ..rows[0]
         };
-        self.make_transaction(&mut transaction, &asked, &seen)?;
+        self.make_transaction(&mut transaction, &invoked, &completed)?;
         Ok(Some(transaction))
     }
 }

@@ -7,16 +7,16 @@
 //! | [`nested`] | `"options":{"nx":true}` | the field `options.nx` |
 //! | [`absence`] | 404, `found: false`, the result of a delete | reads of null, conditional deletes |
 //! | [`grouping`] | a column with the transaction | transactions |
-//! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyDetail`]s |
-//! | [`expiry`] | `ttl`, `lease` | [`KeyDetail`]s |
+//! | [`conditions`] | `expected`, `nx`, `if_match` | compare-and-sets, [`KeyMetadata`]s |
+//! | [`expiry`] | `ttl`, `lease` | [`KeyMetadata`]s |
 //! | [`ranges`] | ranges and lists of keys | transactions over all keys concerned |
-//! | [`leftovers`] | everything else | a list in the verdict, or a refusal with `--strict` |
+//! | [`unrecognized`] | everything else | a list in the verdict, or a refusal with `--strict` |
 //!
 //! Only names in the [vocabulary](crate::history::vocabulary) or in `--fields` are interpreted. If
 //! a name can mean two things, normalisation records a [`FieldAmbiguity`]. The file is then read
 //! once for each meaning, and the verdict is unknown if the two results differ.
 //!
-//! [`KeyDetail`]: crate::history::annotations::KeyDetail
+//! [`KeyMetadata`]: crate::history::annotations::KeyDetail
 
 mod absence;
 mod conditions;
@@ -24,9 +24,9 @@ mod entries;
 mod expiry;
 pub(super) mod functions;
 mod grouping;
-pub(super) mod leftovers;
 pub(super) mod nested;
 mod ranges;
+pub(super) mod unrecognized;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -34,62 +34,67 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 pub(super) use self::ranges::is_batch_read;
-use super::records::name_of;
-use super::text::Open;
-use super::{FieldNames, Format};
-use crate::escape::visible;
+use super::records::json_to_name;
+use super::text::FileAmbiguities;
+use super::{FieldMapping, HistoryFormat};
+use crate::escape::printable;
 use crate::history::History;
 use crate::history::annotations::UncheckedField;
-use crate::history::error::{ReadError, ReadErrorKind};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::extra_fields::ExtraFields;
-use crate::history::operation::{Function, NEVER_NS, Operation, Outcome, SmallId};
+use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome, SmallId};
 use crate::history::pairing;
 use crate::history::values::{DEPTH_MAX, ValueId};
-use crate::history::vocabulary::{Term, answer_words};
+use crate::history::vocabulary::{VocabularyTerm, response_codes};
 
 /// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
 
 /// Two alternative `--fields` items that resolve an ambiguous field, the more likely one first.
-pub(super) type Question = [String; 2];
+pub(super) type FieldAmbiguity = [String; 2];
 
 /// The inputs of normalisation other than the history.
 #[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
-    pub(super) given: &'a FieldNames,
-    pub(super) format: Format,
-    pub(super) open: &'a Open,
+pub(super) struct NormalizeContext<'a> {
+    pub(super) mapping: &'a FieldMapping,
+    pub(super) format: HistoryFormat,
+    pub(super) ambiguities: &'a FileAmbiguities,
     /// The first ambiguity found. Normalisation continues with its more likely meaning.
-    pub(super) question: &'a RefCell<Option<Question>>,
+    pub(super) first_ambiguity: &'a RefCell<Option<FieldAmbiguity>>,
 }
 
 /// Returns whether [`apply`] has anything to do. Looks only at name tables, not at operations.
-pub(super) fn is_needed(history: &History, given: &FieldNames) -> bool {
+pub(super) fn is_needed(history: &History, mapping: &FieldMapping) -> bool {
     let table = history.extra_field_table();
     let is_applied = |name: &str| {
-        field_term(name, given).is_some() || is_status(name, &table, given) || given.is_key(name)
+        field_term(name, mapping).is_some()
+            || is_status_field(name, &table, mapping)
+            || mapping.is_key(name)
     };
-    !history.is_recorded()
+    !history.is_native()
         && (history.extra_field_names().any(is_applied)
             || history.functions.iter().any(|name| name == "delete" || ranges::is_batch(name))
-            || history.error_kinds.iter().any(|kind| answer_term(kind, given).is_some()))
+            || history.error_kinds.iter().any(|kind| response_term(kind, mapping).is_some()))
 }
 
 /// Applies the meaning of all recognised fields and responses to the history.
 ///
 /// # Errors
 /// Fails if a value is nested too deeply or the ranges cover too many keys.
-pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), ReadError> {
-    if !is_needed(history, context.given) {
+pub(super) fn apply(
+    history: &mut History,
+    context: NormalizeContext<'_>,
+) -> Result<(), HistoryReadError> {
+    if !is_needed(history, context.mapping) {
         return Ok(());
     }
     let table = history.extra_field_table();
-    let term = |name: &str| Some((name.to_owned(), field_term(name, context.given)?));
-    let fields = Fields { terms: table.names().filter_map(term).collect(), table };
-    let mut pass = Pass {
-        is_key_value: functions::are_of_key_value_store(history),
+    let term = |name: &str| Some((name.to_owned(), field_term(name, context.mapping)?));
+    let fields = FieldTerms { terms: table.names().filter_map(term).collect(), table };
+    let mut pass = Normalizer {
+        is_key_value: functions::is_key_value_history(history),
         info_times: fields.table.info_times().iter().copied().collect(),
-        may_have_ranges: ranges::may_occur(history, &fields, context.given),
+        may_have_ranges: ranges::may_have_multi_key_operations(history, &fields, context.mapping),
         fields: &fields,
         history,
         context,
@@ -108,41 +113,43 @@ pub(super) fn apply(history: &mut History, context: Context<'_>) -> Result<(), R
 }
 
 /// Returns whether an extra field holds the status or the error of its operation.
-fn is_status(name: &str, table: &ExtraFields, given: &FieldNames) -> bool {
-    !given.ignores(name)
-        && (given.is_status(name) || table.status_names.iter().any(|it| it == name))
+fn is_status_field(name: &str, table: &ExtraFields, mapping: &FieldMapping) -> bool {
+    !mapping.ignores(name)
+        && (mapping.is_status(name) || table.status_names.iter().any(|it| it == name))
 }
 
-fn field_term(name: &str, given: &FieldNames) -> Option<Term> {
-    let named = given.term(name).filter(|term| term.is_field());
-    named.or_else(|| Term::from_field(name)).filter(|_| !given.ignores(name))
+fn field_term(name: &str, mapping: &FieldMapping) -> Option<VocabularyTerm> {
+    let named = mapping.term(name).filter(|term| term.is_field());
+    named.or_else(|| VocabularyTerm::from_field(name)).filter(|_| !mapping.ignores(name))
 }
 
 /// Returns the meaning of a status or error text, and the word in the text that carries it.
-fn answer_term<'t>(text: &'t str, given: &FieldNames) -> Option<(Term, &'t str)> {
-    if answer_words(text).any(|word| given.calls_it_failure(word)) {
+fn response_term<'t>(text: &'t str, mapping: &FieldMapping) -> Option<(VocabularyTerm, &'t str)> {
+    if response_codes(text).any(|word| mapping.maps_to_fail_or_info(word)) {
         return None;
     }
-    answer_words(text).find_map(|word| {
-        let named = given.term(word).filter(|term| matches!(term, Term::Absent | Term::Mismatch));
-        Some((named.or_else(|| Term::from_answer(word))?, word))
+    response_codes(text).find_map(|word| {
+        let named = mapping
+            .term(word)
+            .filter(|term| matches!(term, VocabularyTerm::Absent | VocabularyTerm::Mismatch));
+        Some((named.or_else(|| VocabularyTerm::from_response(word))?, word))
     })
 }
 
 /// The extra fields of a file, and the vocabulary term of each recognised field name.
-struct Fields {
+struct FieldTerms {
     table: Arc<ExtraFields>,
-    terms: FxHashMap<String, Term>,
+    terms: FxHashMap<String, VocabularyTerm>,
 }
 
 /// The name and JSON value of one extra field of an operation.
 #[derive(Debug, Clone, Copy)]
-struct Field<'a> {
+struct OperationField<'a> {
     name: &'a str,
     json: &'a str,
 }
 
-impl Field<'_> {
+impl OperationField<'_> {
     /// Returns whether the value enables the feature. Many recorders write every field, even if
     /// unused.
     fn is_set(self) -> bool {
@@ -150,29 +157,35 @@ impl Field<'_> {
     }
 }
 
-impl Fields {
-    fn has_any(&self, terms: &[Term]) -> bool {
+impl FieldTerms {
+    fn has_any(&self, terms: &[VocabularyTerm]) -> bool {
         self.terms.values().any(|term| terms.contains(term))
     }
 
     /// Returns the operation's field with this meaning, preferring one that is not null.
-    fn get(&self, operation: &Operation, term: Term) -> Option<Field<'_>> {
-        let fields = self.table.of_operation(operation).map(|(name, json)| Field { name, json });
+    fn get(&self, operation: &Operation, term: VocabularyTerm) -> Option<OperationField<'_>> {
+        let fields = self
+            .table
+            .operation_fields(operation)
+            .map(|(name, json)| OperationField { name, json });
         let fields = fields.filter(|field| self.terms.get(field.name) == Some(&term));
         fields.max_by_key(|field| field.json != "null")
     }
 
-    fn named(&self, operation: &Operation, name: &str) -> Option<Field<'_>> {
-        let fields = self.table.of_operation(operation).map(|(name, json)| Field { name, json });
+    fn get_by_name(&self, operation: &Operation, name: &str) -> Option<OperationField<'_>> {
+        let fields = self
+            .table
+            .operation_fields(operation)
+            .map(|(name, json)| OperationField { name, json });
         fields.filter(|field| field.name == name).max_by_key(|field| field.json != "null")
     }
 }
 
 /// The state of the normalisation of one history.
-struct Pass<'a> {
+struct Normalizer<'a> {
     history: &'a mut History,
-    context: Context<'a>,
-    fields: &'a Fields,
+    context: NormalizeContext<'a>,
+    fields: &'a FieldTerms,
     /// Whether all known functions in the history belong to a key-value store.
     is_key_value: bool,
     /// Whether any field or function name may denote a multi-key operation.
@@ -183,13 +196,17 @@ struct Pass<'a> {
     info_times: FxHashMap<u64, u64>,
 }
 
-impl<'a> Pass<'a> {
-    fn ask(&self, likely: String, other: String) {
-        self.context.question.borrow_mut().get_or_insert([likely, other]);
+impl<'a> Normalizer<'a> {
+    fn record_ambiguity(&self, likely: String, other: String) {
+        self.context.first_ambiguity.borrow_mut().get_or_insert([likely, other]);
     }
 
     /// Returns the operation's field with this meaning, and marks the field as applied.
-    fn take(&mut self, operation: &Operation, term: Term) -> Option<Field<'a>> {
+    fn use_field(
+        &mut self,
+        operation: &Operation,
+        term: VocabularyTerm,
+    ) -> Option<OperationField<'a>> {
         let field = self.fields.get(operation, term)?;
         self.mark_applied(field.name);
         Some(field)
@@ -203,17 +220,19 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns whether `--fields` defines the meaning of this name.
-    fn is_given(&self, name: &str) -> bool {
-        self.context.given.term(name).is_some()
+    fn is_user_mapped(&self, name: &str) -> bool {
+        self.context.mapping.term(name).is_some()
     }
 
     /// Returns the meaning of an operation's status or error, and the word that carries it.
-    fn answer(&mut self, operation: &Operation) -> Option<(Term, String)> {
-        let given = self.context.given;
-        let owned = |text: &str| answer_term(text, given).map(|(term, it)| (term, it.to_owned()));
-        for (name, json) in self.fields.table.of_operation(operation) {
-            if let Some(answer) =
-                is_status(name, &self.fields.table, given).then(|| owned(&name_of(json))).flatten()
+    fn classify_response(&mut self, operation: &Operation) -> Option<(VocabularyTerm, String)> {
+        let mapping = self.context.mapping;
+        let owned =
+            |text: &str| response_term(text, mapping).map(|(term, it)| (term, it.to_owned()));
+        for (name, json) in self.fields.table.operation_fields(operation) {
+            if let Some(answer) = is_status_field(name, &self.fields.table, mapping)
+                .then(|| owned(&json_to_name(json)))
+                .flatten()
             {
                 self.mark_applied(name);
                 return Some(answer);
@@ -224,7 +243,7 @@ impl<'a> Pass<'a> {
 
     /// Sets a definite outcome on an operation. Returns false, and changes nothing, if the time of
     /// the response is unknown.
-    fn complete(&self, operation: &mut Operation, outcome: Outcome) -> bool {
+    fn set_outcome(&self, operation: &mut Operation, outcome: Outcome) -> bool {
         if operation.returned_ns == NEVER_NS {
             let time_ns = operation.complete_line().and_then(|line| self.info_times.get(&line));
             let Some(&time_ns) = time_ns else { return false };
@@ -234,23 +253,25 @@ impl<'a> Pass<'a> {
         true
     }
 
-    fn fail(&mut self, operation: &mut Operation, kind: &str) {
-        if self.complete(operation, Outcome::Fail) {
+    fn mark_failed(&mut self, operation: &mut Operation, kind: &str) {
+        if self.set_outcome(operation, Outcome::Fail) {
             operation.observed = ValueId::NONE;
-            operation.error_kind = pairing::error_kind(self.history, kind);
+            operation.error_kind = pairing::intern_error_kind(self.history, kind);
         }
     }
 
     /// Returns the value that represents a missing key in this format.
-    fn absent(&mut self) -> ValueId {
+    fn absent_value(&mut self) -> ValueId {
         match self.context.format {
-            Format::PorcupineKv => self.history.values.intern("\"\"").unwrap_or(ValueId::NULL),
+            HistoryFormat::PorcupineKv => {
+                self.history.values.intern("\"\"").unwrap_or(ValueId::NULL)
+            }
             _ => ValueId::NULL,
         }
     }
 
-    fn intern(&mut self, json: &str, operation: &Operation) -> Result<ValueId, ReadError> {
-        self.history.values.intern(json).map_err(|_| ReadError {
+    fn intern(&mut self, json: &str, operation: &Operation) -> Result<ValueId, HistoryReadError> {
+        self.history.values.intern(json).map_err(|_| HistoryReadError {
             line: operation.invoke_line(),
             column: None,
             operation: None,
@@ -263,59 +284,74 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns whether an operation is a write, compare-and-set or delete on a key-value store.
-    fn is_key_change(&self, operation: &Operation) -> bool {
+    fn is_key_mutation(&self, operation: &Operation) -> bool {
         self.is_key_value
-            && (matches!(operation.f, Function::Write | Function::Cas) || self.is_delete(operation))
+            && (matches!(operation.f, OpFunction::Write | OpFunction::Cas)
+                || self.is_delete(operation))
     }
 
     /// Turns an operation into a transaction with these invoked and completed micro-operations.
     fn make_transaction(
         &mut self,
         operation: &mut Operation,
-        asked: &[String],
-        seen: &[String],
-    ) -> Result<(), ReadError> {
+        invoked: &[String],
+        completed: &[String],
+    ) -> Result<(), HistoryReadError> {
         let txn = SmallId::new(self.history.functions.intern("txn"));
-        operation.f = txn.map_or(operation.f, Function::Other);
+        operation.f = txn.map_or(operation.f, OpFunction::Other);
         operation.key = None;
-        operation.argument = self.intern(&format!("[{}]", asked.join(",")), operation)?;
+        operation.argument = self.intern(&format!("[{}]", invoked.join(",")), operation)?;
         operation.observed = match operation.outcome {
-            Outcome::Ok => self.intern(&format!("[{}]", seen.join(",")), operation)?,
+            Outcome::Ok => self.intern(&format!("[{}]", completed.join(",")), operation)?,
             Outcome::Fail | Outcome::Unknown => ValueId::NONE,
         };
         Ok(())
     }
 
     /// Records that an operation has a recognised field whose meaning no checker can apply to it.
-    fn leave_unchecked(&mut self, operation: &Operation, field: Field<'_>, term: Term) {
+    fn report_unchecked(
+        &mut self,
+        operation: &Operation,
+        field: OperationField<'_>,
+        term: VocabularyTerm,
+    ) {
         let (what, may_forbid, may_excuse) = match term {
-            Term::Ttl | Term::TtlMs | Term::Lease => ("an expiry time", false, true),
-            Term::Transaction => ("a transaction", true, true),
-            Term::RangeEnd | Term::RangeLast | Term::Prefix => ("a key range", true, true),
-            Term::Keys => ("a list of keys", true, true),
+            VocabularyTerm::Ttl | VocabularyTerm::TtlMs | VocabularyTerm::Lease => {
+                ("an expiry time", false, true)
+            }
+            VocabularyTerm::Transaction => ("a transaction", true, true),
+            VocabularyTerm::RangeEnd | VocabularyTerm::RangeLast | VocabularyTerm::Prefix => {
+                ("a key range", true, true)
+            }
+            VocabularyTerm::Keys => ("a list of keys", true, true),
             _ => ("a condition", true, false),
         };
         let reason = format!(
             "the field `{}` on line {} looks like {what}, which Squall cannot check on a `{}` \
              operation",
-            visible(field.name, SHOWN_CHARS_MAX),
+            printable(field.name, SHOWN_CHARS_MAX),
             operation.invoke_line(),
-            visible(self.history.function(operation), SHOWN_CHARS_MAX),
+            printable(self.history.function(operation), SHOWN_CHARS_MAX),
         );
         let name = field.name.to_owned();
-        let field = UncheckedField { name, reason, may_forbid, may_excuse };
-        self.history.annotations_mut().leave_unchecked(field);
+        let field = UncheckedField {
+            name,
+            reason,
+            may_hide_violation: may_forbid,
+            may_explain_violation: may_excuse,
+        };
+        self.history.annotations_mut().record_unchecked(field);
     }
 
     /// Turns the remaining deletes into writes of the absent value, and prunes the function table.
     fn finish(&mut self) {
-        let absent = self.absent();
+        let absent = self.absent_value();
         for index in 0..self.history.operations.len() {
             if self.is_delete(&self.history.operations[index]) {
                 let delete = self.history.operations[index];
-                self.history.annotations_mut().keep_origin(&delete, "a `delete`");
+                self.history.annotations_mut().record_origin(&delete, "a `delete`");
                 let operation = &mut self.history.operations[index];
-                (operation.f, operation.argument) = (Function::Write, absent);
+                (operation.f, operation.argument) = (OpFunction::Write, absent);
                 if operation.outcome == Outcome::Ok {
                     operation.observed = absent;
                 }
@@ -326,6 +362,6 @@ impl<'a> Pass<'a> {
 }
 
 /// Formats one micro-operation as JSON text.
-fn step(f: &str, key: &str, value: &str) -> String {
+fn format_micro_op(f: &str, key: &str, value: &str) -> String {
     format!("[\"{f}\",{},{value}]", serde_json::Value::from(key))
 }

@@ -1,25 +1,25 @@
 //! Flattens conditions, TTLs and ranges that are nested in an unrecognised object, such as
 //! `"headers":{"If-Match":"e1"}` or `"options":{"nx":true}`.
 
-use crate::formats::FieldNames;
+use crate::formats::FieldMapping;
 use crate::history::History;
 use crate::history::extra_fields::object_fields;
-use crate::history::vocabulary::Term;
+use crate::history::vocabulary::VocabularyTerm;
 
 /// Returns whether a name is specific enough to recognise at any depth, unlike `version` or
 /// `limit`.
 fn is_request_option(name: &str) -> bool {
-    use Term::{Expected, IfAbsent, IfMatch, IfPresent, Lease, RangeEnd, Ttl, TtlMs};
+    use VocabularyTerm::{Expected, IfAbsent, IfMatch, IfPresent, Lease, RangeEnd, Ttl, TtlMs};
     matches!(
-        Term::from_field(name),
+        VocabularyTerm::from_field(name),
         Some(Expected | IfMatch | IfAbsent | IfPresent | Ttl | TtlMs | Lease | RangeEnd)
     )
 }
 
 /// Replaces each object that contains a request option by its members, as in `headers.If-Match`.
-pub(in crate::formats) fn open_objects(history: &mut History, given: &FieldNames) {
+pub(in crate::formats) fn flatten_request_options(history: &mut History, mapping: &FieldMapping) {
     let members = |name: &str, json: &str| {
-        (json.starts_with('{') && !given.ignores(name) && given.term(name).is_none())
+        (json.starts_with('{') && !mapping.ignores(name) && mapping.term(name).is_none())
             .then_some(())?;
         let members = object_fields(json.as_bytes()).ok()?;
         let member = |inner: &str| format!("{name}.{}", inner.strip_prefix(':').unwrap_or(inner));

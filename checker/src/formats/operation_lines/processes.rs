@@ -8,29 +8,29 @@ use crate::history::operation::{NEVER_NS, Operation};
 use crate::sorting::LightSort as _;
 
 /// Process numbers below this limit index an array; larger ones use a hash map.
-const DENSE: u64 = 1 << 20;
+const DENSE_PROCESSES: u64 = 1 << 20;
 
 /// Tracks the latest operation of each process to detect overlapping operations.
 #[derive(Default)]
-pub(super) struct Processes {
-    dense: Vec<Busy>,
+pub(super) struct OverlapChecker {
+    dense: Vec<LastOperation>,
     /// Never iterated, so the hash order cannot affect results.
-    sparse: FxHashMap<u64, Busy>,
+    sparse: FxHashMap<u64, LastOperation>,
     last_invoked_ns: u64,
     /// Whether the lines are not sorted by invocation time, which defers the check to `finish`.
     unordered: bool,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Busy {
+struct LastOperation {
     until_ns: u64,
     /// Line of the operation; 0 if the process has had none.
     line: u32,
 }
 
-impl Processes {
+impl OverlapChecker {
     /// Checks the next operation against the previous operation of its process.
-    pub(super) fn take(
+    pub(super) fn check_next(
         &mut self,
         history: &History,
         operation: &Operation,
@@ -41,18 +41,18 @@ impl Processes {
         }
         self.last_invoked_ns = operation.invoked_ns;
         let process = operation.process;
-        let busy = if process < DENSE {
-            let place = process as usize;
-            if place >= self.dense.len() {
-                self.dense.resize(place + 1, Busy::default());
+        let busy = if process < DENSE_PROCESSES {
+            let index = process as usize;
+            if index >= self.dense.len() {
+                self.dense.resize(index + 1, LastOperation::default());
             }
-            &mut self.dense[place]
+            &mut self.dense[index]
         } else {
             self.sparse.entry(process).or_default()
         };
         let before = *busy;
-        *busy = Busy { until_ns: operation.returned_ns, line: operation.invoke_line };
-        refuse_overlap(history, before, operation)
+        *busy = LastOperation { until_ns: operation.returned_ns, line: operation.invoke_line };
+        reject_overlap(history, before, operation)
     }
 
     /// Checks all operations for overlaps if the lines turned out to be unsorted.
@@ -70,26 +70,26 @@ impl Processes {
         for two in operations.windows(2) {
             let [before, after] = two else { continue };
             if before.process == after.process {
-                let busy = Busy { until_ns: before.returned_ns, line: before.invoke_line };
-                refuse_overlap(history, busy, after).map_err(|kind| (after.invoke_line(), kind))?;
+                let busy = LastOperation { until_ns: before.returned_ns, line: before.invoke_line };
+                reject_overlap(history, busy, after).map_err(|kind| (after.invoke_line(), kind))?;
             }
         }
         Ok(())
     }
 }
 
-fn refuse_overlap(
+fn reject_overlap(
     history: &History,
-    busy: Busy,
+    previous: LastOperation,
     operation: &Operation,
 ) -> Result<(), ReadErrorKind> {
-    if busy.line == 0 || operation.invoked_ns >= busy.until_ns {
+    if previous.line == 0 || operation.invoked_ns >= previous.until_ns {
         return Ok(());
     }
     let (process, f) = (operation.process, history.function(operation).to_owned());
-    Err(if busy.until_ns == NEVER_NS {
-        ReadErrorKind::RetiredProcess { process, f, retired_line: u64::from(busy.line) }
+    Err(if previous.until_ns == NEVER_NS {
+        ReadErrorKind::RetiredProcess { process, f, retired_line: u64::from(previous.line) }
     } else {
-        ReadErrorKind::TwoOpenOperations { process, f, open_line: u64::from(busy.line) }
+        ReadErrorKind::TwoOpenOperations { process, f, open_line: u64::from(previous.line) }
     })
 }

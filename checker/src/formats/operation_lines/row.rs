@@ -6,30 +6,30 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Number;
 use serde_json::value::RawValue;
 
-use crate::history::line::{Actor, Text};
-use crate::history::operation::{Function, NEVER_NS, Operation, Outcome};
+use crate::history::line::{NameText, ProcessRef};
+use crate::history::operation::{NEVER_NS, OpFunction, Operation, Outcome};
 use crate::history::pairing::TIME_NS_MAX;
 use crate::history::values::ValueId;
-use crate::scanner::{Cursor, Span};
+use crate::scanner::{ByteCursor, ByteSpan};
 
 /// An operation line that the fast path has parsed and found well-formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct FastRow {
     /// The operation without its key and line numbers. A `cas` holds its two values in `argument`
     /// and `observed` until the row is added, because pairs are interned in file order.
     pub(super) operation: Operation,
-    pub(super) key: Span,
+    pub(super) key: ByteSpan,
 }
 
 /// An operation line in any spelling, parsed by serde.
 #[derive(Debug, Deserialize)]
 pub(super) struct SlowRow<'a> {
     #[serde(borrow, rename = "proc")]
-    pub(super) process: Actor<'a>,
+    pub(super) process: ProcessRef<'a>,
     #[serde(borrow)]
-    pub(super) f: Text<'a>,
+    pub(super) f: NameText<'a>,
     #[serde(borrow, default)]
-    pub(super) key: Option<Text<'a>>,
+    pub(super) key: Option<NameText<'a>>,
     /// `None` only if the field is missing; `null` is a value.
     #[serde(borrow, default, deserialize_with = "present")]
     pub(super) arg: Option<&'a RawValue>,
@@ -63,49 +63,49 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de Raw
     <&RawValue>::deserialize(deserializer).map(Some)
 }
 
-impl Row {
+impl FastRow {
     /// Parses the line at offset `begin` and returns it with the offset of the next line. Returns
     /// `None` unless the line is complete and in the canonical spelling.
     #[inline]
-    pub(super) fn parse(piece: &[u8], begin: usize) -> Option<(Row, usize)> {
-        let mut cursor = Cursor::new(piece, begin);
-        cursor.literal(b"{\"proc\":")?;
-        let process = cursor.number()?;
-        cursor.literal(b",\"f\":\"")?;
+    pub(super) fn parse(chunk: &[u8], begin: usize) -> Option<(FastRow, usize)> {
+        let mut cursor = ByteCursor::new(chunk, begin);
+        cursor.eat(b"{\"proc\":")?;
+        let process = cursor.parse_u64()?;
+        cursor.eat(b",\"f\":\"")?;
         let f = match cursor.peek()? {
-            b'r' => cursor.literal(b"read\"").map(|()| Function::Read)?,
-            b'w' => cursor.literal(b"write\"").map(|()| Function::Write)?,
-            _ => cursor.literal(b"cas\"").map(|()| Function::Cas)?,
+            b'r' => cursor.eat(b"read\"").map(|()| OpFunction::Read)?,
+            b'w' => cursor.eat(b"write\"").map(|()| OpFunction::Write)?,
+            _ => cursor.eat(b"cas\"").map(|()| OpFunction::Cas)?,
         };
-        cursor.literal(b",\"key\":\"")?;
-        let key = cursor.text()?;
-        cursor.literal(b",\"arg\":")?;
-        let (argument, expected) = arg(&mut cursor, f)?;
-        cursor.literal(b",\"res\":")?;
-        let (result, done) = res(&mut cursor, f)?;
-        cursor.literal(b",\"inv\":")?;
-        let invoked_ns = cursor.number()?;
-        cursor.literal(b",\"ret\":")?;
+        cursor.eat(b",\"key\":\"")?;
+        let key = cursor.parse_str()?;
+        cursor.eat(b",\"arg\":")?;
+        let (argument, expected) = parse_argument(&mut cursor, f)?;
+        cursor.eat(b",\"res\":")?;
+        let (result, done) = parse_result(&mut cursor, f)?;
+        cursor.eat(b",\"inv\":")?;
+        let invoked_ns = cursor.parse_u64()?;
+        cursor.eat(b",\"ret\":")?;
         let returned_ns = if cursor.peek()? == b'n' {
-            cursor.literal(b"null").map(|()| None)?
+            cursor.eat(b"null").map(|()| None)?
         } else {
-            Some(cursor.number()?)
+            Some(cursor.parse_u64()?)
         };
-        cursor.literal(b"}\n")?;
+        cursor.eat(b"}\n")?;
         let latest_ns = returned_ns.unwrap_or(invoked_ns);
         if latest_ns < invoked_ns || latest_ns > TIME_NS_MAX {
             return None;
         }
         let outcome = match (returned_ns, f, done) {
             (None, ..) => Outcome::Unknown,
-            (Some(_), Function::Cas, None) => return None,
+            (Some(_), OpFunction::Cas, None) => return None,
             (Some(_), _, Some(false)) => Outcome::Fail,
             (Some(_), ..) => Outcome::Ok,
         };
         let (argument, observed) = match (f, outcome) {
-            (Function::Cas, _) => (expected, argument),
-            (Function::Read, Outcome::Unknown) => (ValueId::NULL, ValueId::NONE),
-            (Function::Read, _) => (ValueId::NULL, result),
+            (OpFunction::Cas, _) => (expected, argument),
+            (OpFunction::Read, Outcome::Unknown) => (ValueId::NULL, ValueId::NONE),
+            (OpFunction::Read, _) => (ValueId::NULL, result),
             (_, Outcome::Unknown) => (argument, ValueId::NONE),
             _ => (argument, argument),
         };
@@ -123,39 +123,37 @@ impl Row {
             error_kind: None,
             outcome,
         };
-        Some((Row { operation, key }, cursor.place()))
+        Some((FastRow { operation, key }, cursor.position()))
     }
 }
 
 /// Parses `arg` into the written value and, for a `cas`, the expected value.
 #[inline]
-fn arg(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, ValueId)> {
+fn parse_argument(cursor: &mut ByteCursor<'_>, f: OpFunction) -> Option<(ValueId, ValueId)> {
     match cursor.peek()? {
-        b'[' if f == Function::Cas => {
-            cursor.literal(b"[")?;
-            let expected = ValueId::of_integer(cursor.integer()?)?;
-            cursor.literal(b",")?;
-            let new = ValueId::of_integer(cursor.integer()?)?;
-            cursor.literal(b"]")?;
+        b'[' if f == OpFunction::Cas => {
+            cursor.eat(b"[")?;
+            let expected = ValueId::from_integer(cursor.parse_inline_int()?)?;
+            cursor.eat(b",")?;
+            let new = ValueId::from_integer(cursor.parse_inline_int()?)?;
+            cursor.eat(b"]")?;
             Some((new, expected))
         }
-        _ if f == Function::Cas => None,
-        b'n' => cursor.literal(b"null").map(|()| (ValueId::NULL, ValueId::NONE)),
-        _ => Some((ValueId::of_integer(cursor.integer()?)?, ValueId::NONE)),
+        _ if f == OpFunction::Cas => None,
+        b'n' => cursor.eat(b"null").map(|()| (ValueId::NULL, ValueId::NONE)),
+        _ => Some((ValueId::from_integer(cursor.parse_inline_int()?)?, ValueId::NONE)),
     }
 }
 
 /// Parses `res` into the value read or, for a `cas`, the success flag.
 #[inline]
-fn res(cursor: &mut Cursor<'_>, f: Function) -> Option<(ValueId, Option<bool>)> {
+fn parse_result(cursor: &mut ByteCursor<'_>, f: OpFunction) -> Option<(ValueId, Option<bool>)> {
     match cursor.peek()? {
-        b'n' => cursor.literal(b"null").map(|()| (ValueId::NULL, None)),
+        b'n' => cursor.eat(b"null").map(|()| (ValueId::NULL, None)),
         // For a read, `true` is a value, and only the serde path can intern it.
-        b't' if f == Function::Cas => cursor.literal(b"true").map(|()| (ValueId::NULL, Some(true))),
-        b'f' if f == Function::Cas => {
-            cursor.literal(b"false").map(|()| (ValueId::NULL, Some(false)))
-        }
-        _ => Some((ValueId::of_integer(cursor.integer()?)?, None)),
+        b't' if f == OpFunction::Cas => cursor.eat(b"true").map(|()| (ValueId::NULL, Some(true))),
+        b'f' if f == OpFunction::Cas => cursor.eat(b"false").map(|()| (ValueId::NULL, Some(false))),
+        _ => Some((ValueId::from_integer(cursor.parse_inline_int()?)?, None)),
     }
 }
 
@@ -164,20 +162,20 @@ mod tests {
     use super::*;
 
     fn integer(value: i64) -> ValueId {
-        ValueId::of_integer(value).unwrap()
+        ValueId::from_integer(value).unwrap()
     }
 
     #[test]
-    fn reads_the_usual_spelling_by_hand() {
+    fn fast_path_parses_the_canonical_spelling() {
         let line = b"...{\"proc\":3,\"f\":\"cas\",\"key\":\"17\",\"arg\":[-1,2],\"res\":true,\"inv\":1000,\"ret\":2500}\nrest";
-        let (row, end) = Row::parse(line, 3).unwrap();
+        let (row, end) = FastRow::parse(line, 3).unwrap();
         assert_eq!(&line[end..], b"rest");
-        assert_eq!(row.key.text(line), "17");
+        assert_eq!(row.key.decode_str(line), "17");
         let operation = row.operation;
         assert_eq!((operation.argument, operation.observed), (integer(-1), integer(2)));
         assert_eq!(
             (operation.process, operation.f, operation.outcome),
-            (3, Function::Cas, Outcome::Ok)
+            (3, OpFunction::Cas, Outcome::Ok)
         );
         assert_eq!((operation.invoked_ns, operation.returned_ns()), (1000, Some(2500)));
     }
@@ -198,7 +196,7 @@ mod tests {
             "{\"proc\":3,\"f\":\"read\",\"key\":\"17\",\"arg\":null,\"res\":1,\"inv\":1,\"ret\":2}",
             "",
         ] {
-            assert_eq!(Row::parse(line.as_bytes(), 0), None, "{line}");
+            assert_eq!(FastRow::parse(line.as_bytes(), 0), None, "{line}");
         }
     }
 }

@@ -4,18 +4,18 @@
 //! The lines of a transaction are adjacent. There are no timestamps, so only session order is
 //! known. Unless some call writes 0, a 0 is the initial value of every key.
 
-use super::record::Record;
+use super::record::RawRecord;
 
 /// One `r(…)` or `w(…)` line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Call {
+struct CallLine {
     is_write: bool,
     /// The key, the value, the session and the transaction.
     numbers: [i64; 4],
 }
 
-impl Call {
-    fn of(line: &str) -> Option<Call> {
+impl CallLine {
+    fn parse(line: &str) -> Option<CallLine> {
         let line = line.trim();
         let inside = line.get(2..)?.strip_suffix(')')?;
         let is_write = match line.get(..2)? {
@@ -28,50 +28,50 @@ impl Call {
         for number in &mut numbers {
             *number = parts.next()?.trim().parse().ok()?;
         }
-        parts.next().is_none().then_some(Call { is_write, numbers })
+        parts.next().is_none().then_some(CallLine { is_write, numbers })
     }
 }
 
 /// Returns whether all complete lines at the start of a file are `r(…)` or `w(…)` calls.
-pub(super) fn are_in(head: &str) -> bool {
+pub(super) fn is_call_format(head: &str) -> bool {
     let is_whole = head.ends_with('\n');
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
     // The last line may be truncated.
     if !is_whole && lines.len() > 1 {
         lines.pop();
     }
-    !lines.is_empty() && lines.into_iter().all(|line| Call::of(line).is_some())
+    !lines.is_empty() && lines.into_iter().all(|line| CallLine::parse(line).is_some())
 }
 
 /// Parses a file of calls into one record per transaction.
 ///
 /// # Errors
 /// Returns the number of the first malformed line, and a message.
-pub(super) fn records(text: &str) -> Result<Vec<Record>, (u64, String)> {
+pub(super) fn parse_transactions(text: &str) -> Result<Vec<RawRecord>, (u64, String)> {
     let mut calls = Vec::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let call = Call::of(line)
+        let call = CallLine::parse(line)
             .ok_or((number, "expected `r(key,value,session,transaction)` or `w(…)`".to_owned()))?;
         calls.push((number, call));
     }
     let writes_zero = calls.iter().any(|(_, call)| call.is_write && call.numbers[1] == 0);
     let transactions =
         calls.chunk_by(|(_, one), (_, other)| one.numbers[2..] == other.numbers[2..]);
-    let record = |calls: &[(u64, Call)]| {
-        let parts = calls.iter().map(|(_, Call { is_write, numbers: [key, value, ..] })| {
-            let is_first = *value == 0 && !writes_zero;
-            let value = if is_first { "null".to_owned() } else { value.to_string() };
+    let record = |calls: &[(u64, CallLine)]| {
+        let parts = calls.iter().map(|(_, CallLine { is_write, numbers: [key, value, ..] })| {
+            let is_initial = *value == 0 && !writes_zero;
+            let value = if is_initial { "null".to_owned() } else { value.to_string() };
             format!("[\"{}\",{key},{value}]", if *is_write { "w" } else { "r" })
         });
         let parts: Vec<String> = parts.collect();
-        let (line, Call { numbers: [_, _, session, _], .. }) = calls[0];
+        let (line, CallLine { numbers: [_, _, session, _], .. }) = calls[0];
         let fields = [
             ("type", "\"ok\"".to_owned()),
             ("process", session.to_string()),
             ("f", "\"txn\"".to_owned()),
             ("value", format!("[{}]", parts.join(","))),
         ];
-        Record { line, fields: fields.map(|(name, value)| (name.to_owned(), value)).to_vec() }
+        RawRecord { line, fields: fields.map(|(name, value)| (name.to_owned(), value)).to_vec() }
     };
     Ok(transactions.map(record).collect())
 }
@@ -83,17 +83,17 @@ mod tests {
     #[test]
     fn calls_of_one_transaction_are_one_operation() {
         let text = "w(1,10,0,1)\nr(2,0,0,1)\n\nr(1,10,1,2)\n";
-        assert!(are_in(text));
-        let records = records(text).unwrap();
+        assert!(is_call_format(text));
+        let records = parse_transactions(text).unwrap();
         let values: Vec<_> =
             records.iter().map(|record| (record.line, record.get("value").unwrap())).collect();
         assert_eq!(values, [(1, r#"[["w",1,10],["r",2,null]]"#), (4, r#"[["r",1,10]]"#)]);
         // If some call writes 0, then 0 is an ordinary value.
-        let zero = super::records("w(1,0,0,1)\nr(1,0,1,2)\n").unwrap();
+        let zero = super::parse_transactions("w(1,0,0,1)\nr(1,0,1,2)\n").unwrap();
         assert_eq!(zero[1].get("value"), Some(r#"[["r",1,0]]"#));
         for other in ["w(1,10,0)\n", "write(1,10,0,1)\n", "w(x,10,0,1)\n", "w(1,2,3,4) ok\n", "\n"]
         {
-            assert!(!are_in(other), "{other}");
+            assert!(!is_call_format(other), "{other}");
         }
     }
 }

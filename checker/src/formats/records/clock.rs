@@ -6,7 +6,7 @@
 
 /// A timestamp as parsed from the file, before scaling to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stamp {
+pub(super) enum RawTimestamp {
     /// Billionths of the unit that the file uses.
     Number(i128),
     /// Nanoseconds since 1970, or since midnight where there is no date.
@@ -16,58 +16,69 @@ pub(super) enum Stamp {
 }
 
 /// Longest integer for the fast path. It stays below the 64-bit maxima, which mean "never".
-const DIGITS_FAST: usize = 18;
+const FAST_PATH_DIGITS_MAX: usize = 18;
 
 const BILLION: i128 = 1_000_000_000;
 
 /// Largest supported timestamp, as in the other readers.
 const TIME_NS_MAX: i128 = 1 << 62;
 
-impl Stamp {
+impl RawTimestamp {
     /// Parses JSON text as a timestamp; `None` if it is not one.
-    pub(super) fn of(json: &str) -> Option<Stamp> {
-        if (1..=DIGITS_FAST).contains(&json.len()) && json.bytes().all(|byte| byte.is_ascii_digit())
+    pub(super) fn parse(json: &str) -> Option<RawTimestamp> {
+        if (1..=FAST_PATH_DIGITS_MAX).contains(&json.len())
+            && json.bytes().all(|byte| byte.is_ascii_digit())
         {
-            return json.parse().ok().map(|number: i128| Stamp::Number(number * BILLION));
+            return json.parse().ok().map(|number: i128| RawTimestamp::Number(number * BILLION));
         }
         let text = json.trim_matches('"').trim();
         if matches!(
             text,
             "null" | "" | "never" | "none" | "None" | "inf" | "+Inf" | "Infinity" | "NaN" | "nan"
         ) {
-            return Some(Stamp::Never);
+            return Some(RawTimestamp::Never);
         }
-        number(text).or_else(|| span(text).or_else(|| date(text)).map(Stamp::Date))
+        parse_decimal(text).or_else(|| {
+            parse_duration_ns(text).or_else(|| parse_date_ns(text)).map(RawTimestamp::Date)
+        })
     }
 
     /// Returns whether this is `i32::MAX`, `u32::MAX` or JavaScript's largest safe integer. Each
     /// may mean "never", but may also be a real time.
-    pub(super) fn is_largest_of_few_bits(self) -> bool {
+    pub(super) fn is_possible_sentinel(self) -> bool {
         let largest = [i32::MAX.into(), u32::MAX.into(), (1 << 53) - 1];
-        largest.into_iter().any(|largest: i128| self == Stamp::Number(largest * BILLION))
+        largest.into_iter().any(|largest: i128| self == RawTimestamp::Number(largest * BILLION))
     }
 
     /// Converts a numeric timestamp to a unit that is `factor` times finer.
-    pub(super) fn times(self, factor: i128) -> Stamp {
+    pub(super) fn scaled_by(self, factor: i128) -> RawTimestamp {
         match self {
-            Stamp::Number(number) => Stamp::Number(number.saturating_mul(factor)),
+            RawTimestamp::Number(number) => RawTimestamp::Number(number.saturating_mul(factor)),
             other => other,
         }
     }
 
     /// Adds a duration. `unit_ns` is the unit of plain numbers, if known. Returns `None` on
     /// overflow or if the two have no common unit.
-    pub(super) fn plus(self, span: Stamp, unit_ns: Option<i128>) -> Option<Stamp> {
-        Some(match (self, span) {
-            (Stamp::Never, _) | (_, Stamp::Never) => Stamp::Never,
-            (_, Stamp::Number(span)) if span < 0 => Stamp::Never,
-            (Stamp::Number(begin), Stamp::Number(span)) => Stamp::Number(begin.checked_add(span)?),
-            (Stamp::Date(begin), Stamp::Date(span)) => Stamp::Date(begin.checked_add(span)?),
-            (Stamp::Date(begin), Stamp::Number(span)) => {
-                Stamp::Date(begin + span.checked_mul(unit_ns?)? / BILLION)
+    pub(super) fn add_duration(
+        self,
+        duration: RawTimestamp,
+        unit_ns: Option<i128>,
+    ) -> Option<RawTimestamp> {
+        Some(match (self, duration) {
+            (RawTimestamp::Never, _) | (_, RawTimestamp::Never) => RawTimestamp::Never,
+            (_, RawTimestamp::Number(duration)) if duration < 0 => RawTimestamp::Never,
+            (RawTimestamp::Number(begin), RawTimestamp::Number(duration)) => {
+                RawTimestamp::Number(begin.checked_add(duration)?)
             }
-            (Stamp::Number(begin), Stamp::Date(span)) => {
-                Stamp::Number(begin.checked_add(span.checked_mul(BILLION)? / unit_ns?)?)
+            (RawTimestamp::Date(begin), RawTimestamp::Date(duration)) => {
+                RawTimestamp::Date(begin.checked_add(duration)?)
+            }
+            (RawTimestamp::Date(begin), RawTimestamp::Number(duration)) => {
+                RawTimestamp::Date(begin + duration.checked_mul(unit_ns?)? / BILLION)
+            }
+            (RawTimestamp::Number(begin), RawTimestamp::Date(duration)) => {
+                RawTimestamp::Number(begin.checked_add(duration.checked_mul(BILLION)? / unit_ns?)?)
             }
         })
     }
@@ -75,7 +86,7 @@ impl Stamp {
 
 /// Parses a decimal number with optional sign, fraction and exponent, without floating-point
 /// rounding.
-fn number(text: &str) -> Option<Stamp> {
+fn parse_decimal(text: &str) -> Option<RawTimestamp> {
     let (sign, magnitude) = match text.strip_prefix('-') {
         Some(magnitude) => (-1, magnitude),
         None => (1, text),
@@ -88,7 +99,7 @@ fn number(text: &str) -> Option<Stamp> {
     }
     let exponent: i32 = exponent.parse().ok()?;
     if sign > 0 && exponent >= f32::MAX_10_EXP {
-        return Some(Stamp::Never);
+        return Some(RawTimestamp::Never);
     }
     (-30..=30).contains(&exponent).then_some(())?;
     // Shift the digits so that exactly nine follow the decimal point.
@@ -105,14 +116,14 @@ fn number(text: &str) -> Option<Stamp> {
     let is_largest =
         |largest: i128| (largest * BILLION..=(largest + 1) * BILLION).contains(&billionths);
     Some(if sign > 0 && largest.into_iter().any(is_largest) {
-        Stamp::Never
+        RawTimestamp::Never
     } else {
-        Stamp::Number(sign * billionths)
+        RawTimestamp::Number(sign * billionths)
     })
 }
 
 /// Parses a number with a unit, such as `1.5ms`, into nanoseconds.
-fn span(text: &str) -> Option<i128> {
+fn parse_duration_ns(text: &str) -> Option<i128> {
     let end = text.find(|c: char| c.is_alphabetic())?;
     let unit_ns = match &text[end..] {
         "ns" => 1,
@@ -121,19 +132,19 @@ fn span(text: &str) -> Option<i128> {
         "s" => BILLION,
         _ => return None,
     };
-    match number(text[..end].trim_end())? {
-        Stamp::Number(billionths) => Some(billionths * unit_ns / BILLION),
+    match parse_decimal(text[..end].trim_end())? {
+        RawTimestamp::Number(billionths) => Some(billionths * unit_ns / BILLION),
         _ => None,
     }
 }
 
 /// Parses an RFC 3339 date such as `2026-01-01T00:00:00.123456Z`. Also accepts a space, a decimal
 /// comma, missing seconds, a missing offset, or a time of day alone.
-fn date(text: &str) -> Option<i128> {
+fn parse_date_ns(text: &str) -> Option<i128> {
     let bytes = text.as_bytes();
     let has_date = bytes.get(4) == Some(&b'-');
     if !has_date {
-        return (bytes.get(2) == Some(&b':')).then(|| time_of_day(text)).flatten();
+        return (bytes.get(2) == Some(&b':')).then(|| parse_time_of_day_ns(text)).flatten();
     }
     let field = |from: usize, to: usize| -> Option<i64> {
         let digits = text.get(from..to)?;
@@ -145,11 +156,11 @@ fn date(text: &str) -> Option<i128> {
     }
     let rest = text.get(10..)?.strip_prefix(['T', 't', ' '])?;
     let days = i128::from(days_since_1970(year, month, day));
-    Some(days * 86_400 * BILLION + time_of_day(rest)?)
+    Some(days * 86_400 * BILLION + parse_time_of_day_ns(rest)?)
 }
 
 /// Parses a time such as `12:30:05.25+02:00` into nanoseconds since midnight UTC.
-fn time_of_day(text: &str) -> Option<i128> {
+fn parse_time_of_day_ns(text: &str) -> Option<i128> {
     // Go also prints the zone name and the monotonic clock reading (`m=…`).
     let text = text.split(" m=").next().unwrap_or_default();
     let text = match text.rsplit_once(' ') {
@@ -164,12 +175,12 @@ fn time_of_day(text: &str) -> Option<i128> {
     let text = text.trim();
     let end = text.find(['Z', 'z', '+', '-']).unwrap_or(text.len());
     let (clock, offset) = (text[..end].trim(), &text[end..]);
-    let two = |text: &str, max: i128| -> Option<i128> {
+    let two_digits = |text: &str, max: i128| -> Option<i128> {
         let is_two = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
         is_two.then(|| text.parse().ok()).flatten().filter(|number| *number <= max)
     };
     let mut parts = clock.split(':');
-    let (hours, minutes) = (two(parts.next()?, 23)?, two(parts.next()?, 59)?);
+    let (hours, minutes) = (two_digits(parts.next()?, 23)?, two_digits(parts.next()?, 59)?);
     let seconds = parts.next().unwrap_or("00");
     let (seconds, fraction) = seconds.split_once(['.', ',']).unwrap_or((seconds, ""));
     if parts.next().is_some() || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -180,13 +191,13 @@ fn time_of_day(text: &str) -> Option<i128> {
         Some(sign @ (b'+' | b'-')) => {
             let digits = offset[1..].replace(':', "");
             let minutes = if digits.len() == 2 { "00" } else { digits.get(2..)? };
-            let seconds = two(digits.get(..2)?, 23)? * 3_600 + two(minutes, 59)? * 60;
+            let seconds = two_digits(digits.get(..2)?, 23)? * 3_600 + two_digits(minutes, 59)? * 60;
             if *sign == b'+' { seconds } else { -seconds }
         }
         Some(_) if offset.len() > 1 => return None,
         _ => 0,
     };
-    let seconds = hours * 3_600 + minutes * 60 + two(seconds, 60)? - offset_s;
+    let seconds = hours * 3_600 + minutes * 60 + two_digits(seconds, 60)? - offset_s;
     Some(seconds * BILLION + fraction.parse::<i128>().ok()?)
 }
 
@@ -199,7 +210,7 @@ fn days_since_1970(year: i64, month: i64, day: i64) -> i64 {
 }
 
 /// Returns the nanoseconds per unit for a field name with a unit suffix such as `_ms`.
-pub(super) fn unit_ns(name: &str) -> Option<i128> {
+pub(super) fn suffix_unit_ns(name: &str) -> Option<i128> {
     let ends = |ends: &[&str]| ends.iter().any(|end| name.ends_with(end));
     Some(match () {
         () if ends(&["_ns", "Ns", "nanos", "Nanos", "nanoseconds"]) => 1,
@@ -212,16 +223,16 @@ pub(super) fn unit_ns(name: &str) -> Option<i128> {
 
 /// The conversion from a file's numeric timestamps to nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Scale {
+pub(super) struct TimeScale {
     /// Nanoseconds per unit; a power of ten.
     unit_ns: i128,
     /// Offset that is subtracted so that no time is negative.
     first_ns: i128,
 }
 
-impl Scale {
+impl TimeScale {
     /// Infers the scale from a field's name and its values, given in billionths of the unit.
-    pub(super) fn of(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> Scale {
+    pub(super) fn infer(name: &str, numbers: impl Iterator<Item = i128> + Clone) -> TimeScale {
         let largest = numbers.clone().max().unwrap_or_default() / BILLION;
         let has_fractions = numbers.clone().any(|number| number % BILLION != 0);
         // Seconds since 1970 have ten digits, milliseconds thirteen.
@@ -232,7 +243,7 @@ impl Scale {
             _ if has_fractions => BILLION,
             _ => 1,
         };
-        let mut unit_ns = unit_ns(name).unwrap_or_else(by_size);
+        let mut unit_ns = suffix_unit_ns(name).unwrap_or_else(by_size);
         // Choose a coarser unit if fractions of a nanosecond, and so the order of events, would be
         // lost.
         while unit_ns < BILLION
@@ -244,16 +255,16 @@ impl Scale {
             unit_ns /= 10;
         }
         let first = numbers.min().unwrap_or_default();
-        Scale { unit_ns, first_ns: (first * unit_ns / BILLION).min(0) }
+        TimeScale { unit_ns, first_ns: (first * unit_ns / BILLION).min(0) }
     }
 
     /// Returns whether the numbers are interpreted as nanoseconds.
-    pub(super) fn is_one_to_one(self) -> bool {
+    pub(super) fn is_nanoseconds(self) -> bool {
         self.unit_ns == 1
     }
 
     /// Converts billionths of the file's unit to nanoseconds; `None` if out of range.
-    pub(super) fn ns(self, billionths: i128) -> Option<u64> {
+    pub(super) fn to_ns(self, billionths: i128) -> Option<u64> {
         let time_ns = billionths.checked_mul(self.unit_ns)? / BILLION - self.first_ns;
         u64::try_from(time_ns).ok()
     }
@@ -265,8 +276,8 @@ mod tests {
 
     #[test]
     fn dates_are_moments_whatever_their_offset() {
-        let date = |text| match Stamp::of(text) {
-            Some(Stamp::Date(ns)) => ns,
+        let date = |text| match RawTimestamp::parse(text) {
+            Some(RawTimestamp::Date(ns)) => ns,
             other => panic!("{text}: {other:?}"),
         };
         assert_eq!(date("\"1970-01-02T00:00:01.5Z\""), 86_401_500_000_000);
@@ -287,14 +298,14 @@ mod tests {
         for none in
             ["01/02/2026 10:00", "2026-13-01T00:00:00Z", "2026-01-01", "x", "12:61:00", "1:2"]
         {
-            assert_eq!(Stamp::of(none), None, "{none}");
+            assert_eq!(RawTimestamp::parse(none), None, "{none}");
         }
     }
 
     #[test]
     fn numbers_keep_their_order_and_their_equality() {
-        let number = |text| match Stamp::of(text) {
-            Some(Stamp::Number(number)) => number,
+        let number = |text| match RawTimestamp::parse(text) {
+            Some(RawTimestamp::Number(number)) => number,
             other => panic!("{text}: {other:?}"),
         };
         assert_eq!(number("\"1000\""), 1_000 * BILLION);
@@ -304,16 +315,16 @@ mod tests {
         for never in
             ["null", "9223372036854775807", "18446744073709551615", "9.223372036854775808e18"]
         {
-            assert_eq!(Stamp::of(never), Some(Stamp::Never), "{never}");
+            assert_eq!(RawTimestamp::parse(never), Some(RawTimestamp::Never), "{never}");
         }
-        assert_ne!(Stamp::of("9223372036854775806"), Some(Stamp::Never));
+        assert_ne!(RawTimestamp::parse("9223372036854775806"), Some(RawTimestamp::Never));
         let close = [number("1767225600.000001"), number("1767225600.000002")];
-        let scale = Scale::of("time", close.into_iter());
-        assert_eq!(scale.ns(close[1]).unwrap() - scale.ns(close[0]).unwrap(), 1_000);
-        let scale = Scale::of("t_ms", [number("7")].into_iter());
-        assert_eq!(scale.ns(number("7")), Some(7_000_000));
+        let scale = TimeScale::infer("time", close.into_iter());
+        assert_eq!(scale.to_ns(close[1]).unwrap() - scale.to_ns(close[0]).unwrap(), 1_000);
+        let scale = TimeScale::infer("t_ms", [number("7")].into_iter());
+        assert_eq!(scale.to_ns(number("7")), Some(7_000_000));
         let below = [number("-5"), number("3")];
-        let scale = Scale::of("time", below.into_iter());
-        assert_eq!(below.map(|time| scale.ns(time)), [Some(0), Some(8)]);
+        let scale = TimeScale::infer("time", below.into_iter());
+        assert_eq!(below.map(|time| scale.to_ns(time)), [Some(0), Some(8)]);
     }
 }

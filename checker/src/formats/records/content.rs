@@ -2,123 +2,146 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock::Stamp;
-use super::given::FieldNames;
-use super::proposal::words_of;
-use super::record::{Record, words};
-use super::roles::{Role, plain};
-use super::words::{Meaning, Stage};
+use super::clock::RawTimestamp;
+use super::mapping::FieldMapping;
+use super::proposal::field_values;
+use super::record::{RawRecord, unquote};
+use super::roles::{FieldRole, normalize_name};
+use super::synonyms::{EventPhase, FunctionMeaning};
 
 /// Generic field names that hold the function or the event type only if their values suggest it.
-const BY_CONTENT: [&str; 5] = ["action", "kind", "state", "name", "what"];
+const GENERIC_NAMES: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
 /// Substrings of field names that denote the duration of an operation.
-pub(super) const SPANS: [&str; 4] = ["latency", "duration", "elapsed", "took"];
+pub(super) const DURATION_NAMES: [&str; 4] = ["latency", "duration", "elapsed", "took"];
 
 /// The kind of values that a field holds.
 #[derive(PartialEq)]
-enum Content {
+enum FieldContent {
     /// Event types. `has_invocations` is set if any of them denotes an invocation.
-    Stages {
-        begins: bool,
+    EventTypes {
+        has_invocations: bool,
     },
     Functions,
     Other,
 }
 
-impl Content {
+impl FieldContent {
     /// Classifies a field by the majority of its values, since some records may not be operations.
-    fn of(name: &str, sample: &[Record]) -> Content {
+    fn classify(name: &str, sample: &[RawRecord]) -> FieldContent {
         let values: Vec<String> = sample
             .iter()
             .filter_map(|record| record.get(name))
             .filter(|value| *value != "null")
-            .map(words)
+            .map(unquote)
             .collect();
-        let count =
-            |is_one: &dyn Fn(&str) -> bool| values.iter().filter(|value| is_one(value)).count();
-        let is_most = |count: usize| 2 * count > values.len();
-        if is_most(count(&|value| Stage::of(value).is_some())) {
-            let begins = values.iter().any(|value| Stage::of(value) == Some(Stage::Begun));
-            Content::Stages { begins }
-        } else if is_most(count(&|value| !matches!(Meaning::of(value), Meaning::Unknown))) {
-            Content::Functions
+        let count = |predicate: &dyn Fn(&str) -> bool| {
+            values.iter().filter(|value| predicate(value)).count()
+        };
+        let is_majority = |count: usize| 2 * count > values.len();
+        if is_majority(count(&|value| EventPhase::from_synonym(value).is_some())) {
+            let begins = values
+                .iter()
+                .any(|value| EventPhase::from_synonym(value) == Some(EventPhase::Invoked));
+            FieldContent::EventTypes { has_invocations: begins }
+        } else if is_majority(count(&|value| {
+            !matches!(FunctionMeaning::from_name(value), FunctionMeaning::Unknown)
+        })) {
+            FieldContent::Functions
         } else {
-            Content::Other
+            FieldContent::Other
         }
     }
 }
 
 /// Infers the role of a field from its name and its sampled values.
-pub(super) fn role_of(name: &str, sample: &[Record], given: &FieldNames) -> Option<Role> {
-    let by_name = Role::of_field(name);
+pub(super) fn infer_role(
+    name: &str,
+    sample: &[RawRecord],
+    mapping: &FieldMapping,
+) -> Option<FieldRole> {
+    let by_name = FieldRole::from_field_name(name);
     let last = name.rsplit('.').next().unwrap_or(name);
     // `ret` is the completion time if the file has an invocation time, otherwise the returned
     // value.
-    let follows = |record: &Record, begin: &str| {
-        let number = |name: &str| match record.get(name).and_then(Stamp::of) {
-            Some(Stamp::Number(time) | Stamp::Date(time)) => Some(time),
+    let follows = |record: &RawRecord, begin: &str| {
+        let number = |name: &str| match record.get(name).and_then(RawTimestamp::parse) {
+            Some(RawTimestamp::Number(time) | RawTimestamp::Date(time)) => Some(time),
             _ => None,
         };
         record.get(name) == Some("null")
             || number(begin).zip(number(name)).is_some_and(|(a, b)| a <= b)
     };
     let has_begin = || {
-        let mut begins = given.fields.iter().filter(|(role, _)| *role == Role::Begin);
+        let mut begins = mapping.fields.iter().filter(|(role, _)| *role == FieldRole::Begin);
         sample.iter().any(|record| record.get("inv").or(record.get("call")).is_some())
-            || !given.says_end()
+            || !mapping.maps_end()
                 && begins.any(|(_, begin)| sample.iter().all(|it| follows(it, begin)))
     };
     if last == "ret" && has_begin() {
-        return Some(Role::End);
+        return Some(FieldRole::End);
     }
-    if by_name == Some(Role::Result) && says_how_it_ended(name, sample) {
-        return Some(Role::Outcome);
+    if by_name == Some(FieldRole::Result) && holds_outcomes(name, sample) {
+        return Some(FieldRole::Outcome);
     }
     // A `code` field need not be a status; it may be an identifier.
-    if plain(last) == "code" && !says_codes(name, sample) {
+    if normalize_name(last) == "code" && !holds_status_codes(name, sample) {
         return None;
     }
-    let may_be = matches!(by_name, Some(Role::Type | Role::F | Role::Outcome))
-        || (by_name.is_none() && BY_CONTENT.contains(&plain(last).as_str()));
+    let may_be = matches!(by_name, Some(FieldRole::Type | FieldRole::F | FieldRole::Outcome))
+        || (by_name.is_none() && GENERIC_NAMES.contains(&normalize_name(last).as_str()));
     if !may_be {
         return by_name;
     }
-    let is_function = |word: &String| matches!(Meaning::of(word), Meaning::Is(_));
-    match (by_name, Content::of(name, sample)) {
+    let is_function =
+        |word: &String| matches!(FunctionMeaning::from_name(word), FunctionMeaning::Known(_));
+    match (by_name, FieldContent::classify(name, sample)) {
         // Values such as `begin` and `commit` are functions when they appear among reads and
         // writes.
-        (Some(Role::F), _) if words_of(name, sample).iter().any(is_function) => Some(Role::F),
-        (_, Content::Stages { begins: true }) => Some(Role::Type),
-        (Some(Role::F), Content::Stages { .. }) => Some(Role::F),
-        (role, Content::Stages { .. }) => Some(role.unwrap_or(Role::Outcome)),
-        (Some(Role::F | Role::Type) | None, Content::Functions) => Some(Role::F),
-        (Some(Role::F), Content::Other) => Some(Role::F),
-        (Some(Role::Type), Content::Other) if last == "type" => Some(Role::Type),
+        (Some(FieldRole::F), _) if field_values(name, sample).iter().any(is_function) => {
+            Some(FieldRole::F)
+        }
+        (_, FieldContent::EventTypes { has_invocations: true }) => Some(FieldRole::Type),
+        (Some(FieldRole::F), FieldContent::EventTypes { .. }) => Some(FieldRole::F),
+        (role, FieldContent::EventTypes { .. }) => Some(role.unwrap_or(FieldRole::Outcome)),
+        (Some(FieldRole::F | FieldRole::Type) | None, FieldContent::Functions) => {
+            Some(FieldRole::F)
+        }
+        (Some(FieldRole::F), FieldContent::Other) => Some(FieldRole::F),
+        (Some(FieldRole::Type), FieldContent::Other) if last == "type" => Some(FieldRole::Type),
         // Ignoring unknown outcome values would cause false positives when the store refused a
         // request.
-        (Some(Role::Outcome), Content::Other) if has_few_words(name, sample) => Some(Role::Outcome),
+        (Some(FieldRole::Outcome), FieldContent::Other)
+            if has_few_distinct_values(name, sample) =>
+        {
+            Some(FieldRole::Outcome)
+        }
         _ => None,
     }
 }
 
 /// Returns whether a result field holds outcomes such as `OK`, while another field holds the
 /// values.
-fn says_how_it_ended(name: &str, sample: &[Record]) -> bool {
-    let has_value = |record: &Record| {
+fn holds_outcomes(name: &str, sample: &[RawRecord]) -> bool {
+    let has_value = |record: &RawRecord| {
         record.fields.iter().any(|(other, value)| {
-            value != "null" && other != name && Role::of_field(other) == Some(Role::Value)
+            value != "null"
+                && other != name
+                && FieldRole::from_field_name(other) == Some(FieldRole::Value)
         })
     };
-    matches!(Content::of(name, sample), Content::Stages { begins: false })
-        && sample.iter().filter(|record| record.get(name).is_some()).all(has_value)
+    matches!(
+        FieldContent::classify(name, sample),
+        FieldContent::EventTypes { has_invocations: false }
+    ) && sample.iter().filter(|record| record.get(name).is_some()).all(has_value)
 }
 
 /// Returns whether all values are integers and at least one is a success code (0 or HTTP 2xx).
-fn says_codes(name: &str, sample: &[Record]) -> bool {
-    let codes = words_of(name, sample);
-    let is_success =
-        |code: &String| code == "0" || code.starts_with('2') && Stage::of(code).is_some();
+fn holds_status_codes(name: &str, sample: &[RawRecord]) -> bool {
+    let codes = field_values(name, sample);
+    let is_success = |code: &String| {
+        code == "0" || code.starts_with('2') && EventPhase::from_synonym(code).is_some()
+    };
     codes.iter().all(|code| code.parse::<i64>().is_ok()) && codes.iter().any(is_success)
 }
 
@@ -126,18 +149,22 @@ fn says_codes(name: &str, sample: &[Record]) -> bool {
 const OUTCOMES_MAX: usize = 8;
 
 /// Returns whether a field repeats a few distinct values, as opposed to holding free text.
-fn has_few_words(name: &str, sample: &[Record]) -> bool {
+fn has_few_distinct_values(name: &str, sample: &[RawRecord]) -> bool {
     let values: Vec<&str> = sample.iter().filter_map(|record| record.get(name)).collect();
     let kinds: BTreeSet<&str> = values.iter().copied().collect();
     kinds.len() <= OUTCOMES_MAX && (kinds.len() < values.len() || values.len() < 3)
 }
 
 /// Returns whether two fields with the same role disagree, so that the choice between them matters.
-pub(super) fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool) -> bool {
+pub(super) fn fields_conflict(
+    role: FieldRole,
+    pairs: &[(String, String)],
+    first_is_native: bool,
+) -> bool {
     match role {
-        Role::Time | Role::Begin | Role::End | Role::Duration => {
-            let time = |text: &str| match Stamp::of(text) {
-                Some(Stamp::Number(time) | Stamp::Date(time)) => Some(time),
+        FieldRole::Time | FieldRole::Begin | FieldRole::End | FieldRole::Duration => {
+            let time = |text: &str| match RawTimestamp::parse(text) {
+                Some(RawTimestamp::Number(time) | RawTimestamp::Date(time)) => Some(time),
                 _ => None,
             };
             let times: Vec<_> =
@@ -149,42 +176,57 @@ pub(super) fn differ(role: Role, pairs: &[(String, String)], first_is_own: bool)
         }
         // A client may have several threads, and then the client's name does not identify the
         // process.
-        Role::Process | Role::Key => {
+        FieldRole::Process | FieldRole::Key => {
             let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
             pairs.iter().any(|(one, other)| *seen.entry(one).or_insert(other) != other)
         }
-        Role::Type | Role::F | Role::Outcome => {
-            !first_is_own && pairs.iter().any(|(one, other)| one != other)
+        FieldRole::Type | FieldRole::F | FieldRole::Outcome => {
+            !first_is_native && pairs.iter().any(|(one, other)| one != other)
         }
-        Role::Value | Role::Argument | Role::Result | Role::Expected | Role::New => {
-            pairs.iter().any(|(one, other)| one != other)
-        }
-        Role::Index | Role::Error | Role::Id | Role::Node | Role::Ignore => false,
+        FieldRole::Value
+        | FieldRole::Argument
+        | FieldRole::Result
+        | FieldRole::Expected
+        | FieldRole::New => pairs.iter().any(|(one, other)| one != other),
+        FieldRole::Index
+        | FieldRole::Error
+        | FieldRole::Id
+        | FieldRole::Node
+        | FieldRole::Ignore => false,
     }
 }
 
 /// Returns whether a field with an unrecognised name plausibly has this role.
-pub(super) fn looks_like(name: &str, role: Role, sample: &[Record]) -> bool {
-    let plain = plain(name.rsplit('.').next().unwrap_or(name));
+pub(super) fn resembles_role(name: &str, role: FieldRole, sample: &[RawRecord]) -> bool {
+    let plain = normalize_name(name.rsplit('.').next().unwrap_or(name));
     let has = |pieces: &[&str]| pieces.iter().any(|piece| plain.contains(piece));
     match role {
-        Role::Time => {
+        FieldRole::Time => {
             let values: Vec<&str> = sample.iter().filter_map(|record| record.get(name)).collect();
-            let is_date = |value: &&str| matches!(Stamp::of(value), Some(Stamp::Date(_)));
-            let is_time =
-                |value: &&str| matches!(Stamp::of(value), Some(Stamp::Date(_) | Stamp::Number(_)));
+            let is_date =
+                |value: &&str| matches!(RawTimestamp::parse(value), Some(RawTimestamp::Date(_)));
+            let is_time = |value: &&str| {
+                matches!(
+                    RawTimestamp::parse(value),
+                    Some(RawTimestamp::Date(_) | RawTimestamp::Number(_))
+                )
+            };
             let is_named = has(&["time", "stamp", "clock", "date", "nanos", "millis", "micros"])
                 || ["_ns", "_us", "_ms", "_at"].iter().any(|end| name.ends_with(end));
-            let is_span = has(&SPANS) || has(&["timeout"]);
+            let is_span = has(&DURATION_NAMES) || has(&["timeout"]);
             !values.is_empty()
                 && !is_span
                 && (values.iter().all(is_date) || (is_named && values.iter().all(is_time)))
         }
-        Role::Process => {
+        FieldRole::Process => {
             has(&["client", "worker", "thread", "proc", "session", "user", "conn", "actor"])
         }
-        Role::F => has(&["op", "func", "action", "method", "command", "verb", "request", "call"]),
-        Role::Type => has(&["type", "event", "phase", "stage", "state", "status", "step", "kind"]),
+        FieldRole::F => {
+            has(&["op", "func", "action", "method", "command", "verb", "request", "call"])
+        }
+        FieldRole::Type => {
+            has(&["type", "event", "phase", "stage", "state", "status", "step", "kind"])
+        }
         _ => has(&["val", "result", "output", "payload", "written", "seen", "returned"]),
     }
 }

@@ -3,45 +3,46 @@
 //! They use Squall's field names, except that the time, type and process may be named as in the
 //! operations. Their times are converted once the time scale of the operations is known.
 
-use super::clock::Stamp;
-use super::given::FieldNames;
-use super::layout::Layout;
-use super::record::{Record, words};
-use super::roles::Role;
-use super::source::at;
-use crate::formats::edn::json::without_keywords;
-use crate::formats::keys::unquoted;
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::feeds::Feeds;
+use super::clock::RawTimestamp;
+use super::layout::FieldLayout;
+use super::mapping::FieldMapping;
+use super::record::{RawRecord, unquote};
+use super::roles::FieldRole;
+use super::source::error_at_line;
+use crate::formats::edn::json::strip_keywords;
+use crate::formats::keys::unquote_key;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::feeds::ChangeFeeds;
 
 /// A change feed line whose timestamp is not yet scaled.
-pub(super) struct FeedLine {
+pub(super) struct PendingFeedLine {
     pub(super) line: u64,
-    pub(super) time: Stamp,
+    pub(super) time: RawTimestamp,
     /// The members of the line's JSON object, without the time.
     members: String,
 }
 
-fn role(name: &str, given: &FieldNames) -> Option<Role> {
-    given.role(name).or_else(|| Role::of_field(name))
+fn field_role(name: &str, mapping: &FieldMapping) -> Option<FieldRole> {
+    mapping.role(name).or_else(|| FieldRole::from_field_name(name))
 }
 
 /// Returns whether the record's type is `feed`.
-pub(super) fn is_feed(record: &Record, given: &FieldNames) -> bool {
+pub(super) fn is_feed(record: &RawRecord, mapping: &FieldMapping) -> bool {
     record.fields.iter().any(|(name, value)| {
-        matches!(value.as_str(), "\"feed\"" | "\":feed\"") && role(name, given) == Some(Role::Type)
+        matches!(value.as_str(), "\"feed\"" | "\":feed\"")
+            && field_role(name, mapping) == Some(FieldRole::Type)
     })
 }
 
-impl FeedLine {
+impl PendingFeedLine {
     /// # Errors
     /// Fails if the record has no time.
     pub(super) fn new(
-        record: &Record,
+        record: &RawRecord,
         line: u64,
-        layout: &Layout,
-        given: &FieldNames,
-    ) -> Result<FeedLine, ReadError> {
+        layout: &FieldLayout,
+        mapping: &FieldMapping,
+    ) -> Result<PendingFeedLine, HistoryReadError> {
         let (mut time, mut members, mut event) = (None, Vec::new(), Vec::new());
         let member = |name: &str, value: &str| format!("{}:{value}", serde_json::Value::from(name));
         for (name, value) in &record.fields {
@@ -50,13 +51,17 @@ impl FeedLine {
                 event.push(member(inner, value));
                 continue;
             }
-            match role(name, given) {
-                Some(Role::Time | Role::End | Role::Begin) => {
-                    time = time.or(Stamp::of(value).map(|it| it.times(layout.factor(name))));
+            match field_role(name, mapping) {
+                Some(FieldRole::Time | FieldRole::End | FieldRole::Begin) => {
+                    time = time
+                        .or(RawTimestamp::parse(value)
+                            .map(|it| it.scaled_by(layout.unit_factor(name))));
                 }
-                Some(Role::Process) => members.push(member("process", &quoted(value))),
-                Some(role @ (Role::Type | Role::F | Role::Key | Role::Node)) if name != "event" => {
-                    members.push(member(role.word(), &quoted(value)));
+                Some(FieldRole::Process) => members.push(member("process", &as_json_string(value))),
+                Some(
+                    role @ (FieldRole::Type | FieldRole::F | FieldRole::Key | FieldRole::Node),
+                ) if name != "event" => {
+                    members.push(member(role.option_name(), &as_json_string(value)));
                 }
                 _ => members.push(member(name, value)),
             }
@@ -64,29 +69,35 @@ impl FeedLine {
         if !event.is_empty() {
             members.push(format!("\"event\":{{{}}}", event.join(",")));
         }
-        let time = time.filter(|time| *time != Stamp::Never).ok_or_else(|| {
-            at(line, ReadErrorKind::Row("a change feed line must have a `time`".into()))
+        let time = time.filter(|time| *time != RawTimestamp::Never).ok_or_else(|| {
+            error_at_line(line, ReadErrorKind::Row("a change feed line must have a `time`".into()))
         })?;
-        Ok(FeedLine { line, time, members: members.join(",") })
+        Ok(PendingFeedLine { line, time, members: members.join(",") })
     }
 
     /// Adds the line to a history's feeds, with `time_ns` on that history's time scale.
     ///
     /// # Errors
     /// Fails if the line is not a valid feed line.
-    pub(super) fn add_to(&self, feeds: &mut Feeds, time_ns: u64) -> Result<(), ReadError> {
+    pub(super) fn add_to(
+        &self,
+        feeds: &mut ChangeFeeds,
+        time_ns: u64,
+    ) -> Result<(), HistoryReadError> {
         let mut json = format!("{{\"time\":{time_ns},{}}}", self.members);
         if json.contains("{\":") || json.contains(":\":") {
-            json = without_keywords(&json);
+            json = strip_keywords(&json);
         }
-        let taken = feeds.take(json.as_bytes(), self.line);
-        taken.map(drop).map_err(|error| at(self.line, ReadErrorKind::Row(error.to_string())))
+        let taken = feeds.try_add_line(json.as_bytes(), self.line);
+        taken
+            .map(drop)
+            .map_err(|error| error_at_line(self.line, ReadErrorKind::Row(error.to_string())))
     }
 }
 
-fn quoted(json: &str) -> String {
+fn as_json_string(json: &str) -> String {
     match json {
         "null" => json.to_owned(),
-        _ => serde_json::Value::from(unquoted(&words(json))).to_string(),
+        _ => serde_json::Value::from(unquote_key(&unquote(json))).to_string(),
     }
 }

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::given::FieldNames;
-use super::question::{Question, shown};
-use super::words::{Meaning, Vague};
+use super::mapping::FieldMapping;
+use super::question::{MappingQuestion, quote_name};
+use super::synonyms::{AmbiguousFunction, FunctionMeaning};
 use crate::model::ModelChoice;
 
 /// Each data type, as named in messages, with the functions that identify it.
-const OBJECTS: [(&str, &[&str]); 6] = [
+const DATA_TYPES: [(&str, &[&str]); 6] = [
     ("a register", &["write", "cas", "put", "get", "append"]),
     ("a set", &["add", "remove", "contains"]),
     ("a counter", &["inc", "dec", "increment", "decrement"]),
@@ -20,70 +20,79 @@ const OBJECTS: [(&str, &[&str]); 6] = [
 
 /// A map from the file's function names to Squall's. Unknown names map to themselves.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Functions(BTreeMap<String, String>);
+pub(super) struct FunctionMap(BTreeMap<String, String>);
 
-impl Functions {
+impl FunctionMap {
     /// Resolves these function names. `returns_lists` says whether a function's results are lists.
     ///
     /// # Errors
     /// Fails if a name is ambiguous or is a number.
-    pub(super) fn of(
+    pub(super) fn resolve(
         names: impl Iterator<Item = String>,
-        given: &FieldNames,
-        sees_lists: impl Fn(&str) -> bool,
-    ) -> Result<Functions, Question> {
+        mapping: &FieldMapping,
+        returns_lists: impl Fn(&str) -> bool,
+    ) -> Result<FunctionMap, MappingQuestion> {
         let mut functions = BTreeMap::new();
-        let mut vague: Vec<(String, &'static Vague)> = Vec::new();
+        let mut ambiguous: Vec<(String, &'static AmbiguousFunction)> = Vec::new();
         let (mut unknown, mut numbers) = (Vec::new(), Vec::new());
-        let named = given.model().map(object_of);
+        let chosen_type = mapping.model().map(model_data_type);
         for name in names {
-            if let Some(ours) = given.function(&name) {
-                functions.insert(name, ours.to_owned());
+            if let Some(canonical) = mapping.function(&name) {
+                functions.insert(name, canonical.to_owned());
                 continue;
             }
-            if given.is_verbatim() {
+            if mapping.is_verbatim() {
                 functions.insert(name.clone(), name);
                 continue;
             }
-            match Meaning::of(&name) {
-                Meaning::Is(ours) => drop(functions.insert(name, ours.to_owned())),
-                Meaning::Vague(meanings) if !meanings.fits(named) => unknown.push(name),
-                Meaning::Vague(meanings) => vague.push((name, meanings)),
-                Meaning::Unknown if name.parse::<f64>().is_ok() => numbers.push(name),
-                Meaning::Unknown => unknown.push(name),
+            match FunctionMeaning::from_name(&name) {
+                FunctionMeaning::Known(canonical) => {
+                    drop(functions.insert(name, canonical.to_owned()))
+                }
+                FunctionMeaning::Ambiguous(meanings) if !meanings.applies_to(chosen_type) => {
+                    unknown.push(name)
+                }
+                FunctionMeaning::Ambiguous(meanings) => ambiguous.push((name, meanings)),
+                FunctionMeaning::Unknown if name.parse::<f64>().is_ok() => numbers.push(name),
+                FunctionMeaning::Unknown => unknown.push(name),
             }
         }
         if !numbers.is_empty() {
-            return Err(of_numbers(&numbers));
+            return Err(numeric_functions_question(&numbers));
         }
         // On a queue, `put` means `enqueue` rather than a write.
-        if !given.is_verbatim() && functions.values().any(|it| it == "dequeue" || it == "drain") {
-            let puts = functions.values_mut().filter(|ours| *ours == "put");
-            puts.for_each(|ours| "enqueue".clone_into(ours));
+        if !mapping.is_verbatim() && functions.values().any(|it| it == "dequeue" || it == "drain") {
+            let puts = functions.values_mut().filter(|canonical| *canonical == "put");
+            puts.for_each(|canonical| "enqueue".clone_into(canonical));
         }
-        let objects = objects_of(functions.values().map(String::as_str));
-        let mut open = Vec::new();
-        for (name, meanings) in vague {
+        let objects = implied_data_types(functions.values().map(String::as_str));
+        let mut unresolved = Vec::new();
+        for (name, meanings) in ambiguous {
             let fits: Vec<&str> = meanings
                 .meanings
                 .iter()
                 .filter(|(object, _)| objects.contains(object))
-                .map(|(_, ours)| *ours)
+                .map(|(_, canonical)| *canonical)
                 .collect();
             match fits[..] {
-                [ours] => drop(functions.insert(name, ours.to_owned())),
-                _ => open.push((name, meanings)),
+                [canonical] => drop(functions.insert(name, canonical.to_owned())),
+                _ => unresolved.push((name, meanings)),
             }
         }
         // With an unknown function the data type is unknown anyway, and the verdict reports that.
-        if !open.is_empty() && unknown.is_empty() {
-            let reads = functions.iter().filter(|(_, ours)| *ours == "read");
-            let reads: Vec<&String> = reads.map(|(theirs, _)| theirs).collect();
-            return Err(of_vague(&open, &reads, named, sees_lists));
+        if !unresolved.is_empty() && unknown.is_empty() {
+            let reads = functions.iter().filter(|(_, canonical)| *canonical == "read");
+            let reads: Vec<&String> = reads.map(|(external, _)| external).collect();
+            return Err(ambiguous_functions_question(
+                &unresolved,
+                &reads,
+                chosen_type,
+                returns_lists,
+            ));
         }
-        let open = open.into_iter().map(|(name, _)| name);
-        functions.extend(unknown.into_iter().chain(open).map(|name| (name.clone(), name)));
-        Ok(Functions(functions))
+        let unresolved = unresolved.into_iter().map(|(name, _)| name);
+        functions.extend(unknown.into_iter().chain(unresolved).map(|name| (name.clone(), name)));
+        Ok(FunctionMap(functions))
     }
 
     /// Returns Squall's name for a function; `None` if the name has not been resolved yet.
@@ -92,18 +101,18 @@ impl Functions {
     }
 
     /// Returns whether any name differs from Squall's name for it.
-    pub(super) fn rename(&self) -> bool {
-        self.0.iter().any(|(theirs, ours)| theirs != ours)
+    pub(super) fn has_renames(&self) -> bool {
+        self.0.iter().any(|(external, canonical)| external != canonical)
     }
 
     /// Adds functions that first appear after the sampled start of the file.
-    pub(super) fn extend(&mut self, others: Functions) {
+    pub(super) fn extend(&mut self, others: FunctionMap) {
         self.0.extend(others.0);
     }
 }
 
 /// Returns the name of a model's data type in [`DATA_TYPES`].
-fn object_of(model: ModelChoice) -> &'static str {
+fn model_data_type(model: ModelChoice) -> &'static str {
     match model.noun() {
         "register" | "store" => "a register",
         "set" => "a set",
@@ -115,29 +124,31 @@ fn object_of(model: ModelChoice) -> &'static str {
     }
 }
 
-impl Vague {
+impl AmbiguousFunction {
     /// Returns whether the name has a meaning for the data type that the user chose, if any.
-    fn fits(&self, named: Option<&str>) -> bool {
-        named.is_none_or(|named| self.meanings.iter().any(|(object, _)| *object == named))
+    fn applies_to(&self, chosen_type: Option<&str>) -> bool {
+        chosen_type.is_none_or(|chosen_type| {
+            self.meanings.iter().any(|(object, _)| *object == chosen_type)
+        })
     }
 }
 
-fn objects_of<'a>(functions: impl Iterator<Item = &'a str>) -> Vec<&'static str> {
+fn implied_data_types<'a>(functions: impl Iterator<Item = &'a str>) -> Vec<&'static str> {
     let functions: Vec<&str> = functions.collect();
     let has = |(_, of): &&(&str, &[&str])| of.iter().any(|one| functions.contains(one));
-    OBJECTS.iter().filter(has).map(|(object, _)| *object).collect()
+    DATA_TYPES.iter().filter(has).map(|(object, _)| *object).collect()
 }
 
 /// Asks the user what numeric function codes mean, since each program has its own convention.
-fn of_numbers(numbers: &[String]) -> Question {
-    let names: Vec<String> = numbers.iter().map(|name| shown(name)).collect();
-    let usual = ["read", "write", "append"];
+fn numeric_functions_question(numbers: &[String]) -> MappingQuestion {
+    let names: Vec<String> = numbers.iter().map(|name| quote_name(name)).collect();
+    let conventional = ["read", "write", "append"];
     let item = |number: &String| {
-        let ours = number.parse::<usize>().ok().and_then(|number| usual.get(number));
-        format!("{}={number}", ours.unwrap_or(&"…"))
+        let canonical = number.parse::<usize>().ok().and_then(|number| conventional.get(number));
+        format!("{}={number}", canonical.unwrap_or(&"…"))
     };
-    Question {
-        what: format!(
+    MappingQuestion {
+        problem: format!(
             "the operations are identified only by numbers ({}), so their functions are unknown",
             names.join(" and ")
         ),
@@ -150,39 +161,43 @@ fn of_numbers(numbers: &[String]) -> Question {
 
 /// Asks the user what ambiguous function names mean. `reads` are the names of reads, which on a
 /// queue remove elements. If `chosen_type` is set, only that data type is proposed.
-fn of_vague(
-    open: &[(String, &'static Vague)],
+fn ambiguous_functions_question(
+    unresolved: &[(String, &'static AmbiguousFunction)],
     reads: &[&String],
-    named: Option<&str>,
-    sees_lists: impl Fn(&str) -> bool,
-) -> Question {
-    let names: Vec<String> = open.iter().map(|(name, _)| shown(name)).collect();
+    chosen_type: Option<&str>,
+    returns_lists: impl Fn(&str) -> bool,
+) -> MappingQuestion {
+    let names: Vec<String> = unresolved.iter().map(|(name, _)| quote_name(name)).collect();
     let mut answers = Vec::new();
-    for (object, _) in OBJECTS.into_iter().filter(|it| named.is_none_or(|named| named == it.0)) {
-        let item = |(name, meanings): &(String, &'static Vague)| {
-            let (_, ours) = meanings.meanings.iter().find(|(of, _)| *of == object)?;
-            let ours = if *ours == "dequeue" && sees_lists(name) { "drain" } else { ours };
-            Some(format!("{ours}={name}"))
+    for (object, _) in DATA_TYPES
+        .into_iter()
+        .filter(|it| chosen_type.is_none_or(|chosen_type| chosen_type == it.0))
+    {
+        let item = |(name, meanings): &(String, &'static AmbiguousFunction)| {
+            let (_, canonical) = meanings.meanings.iter().find(|(of, _)| *of == object)?;
+            let canonical =
+                if *canonical == "dequeue" && returns_lists(name) { "drain" } else { canonical };
+            Some(format!("{canonical}={name}"))
         };
-        if let Some(mut items) = open.iter().map(item).collect::<Option<Vec<String>>>() {
+        if let Some(mut items) = unresolved.iter().map(item).collect::<Option<Vec<String>>>() {
             let mut object = object.to_owned();
             if object == "a queue" && !reads.is_empty() {
-                let ours = |name: &str| if sees_lists(name) { "drain" } else { "dequeue" };
-                items.extend(reads.iter().map(|name| format!("{}={name}", ours(name))));
+                let canonical = |name: &str| if returns_lists(name) { "drain" } else { "dequeue" };
+                items.extend(reads.iter().map(|name| format!("{}={name}", canonical(name))));
                 object += " (add `--model total-queue` if reads may repeat an element)";
             }
             answers.push((object, items));
         }
     }
     if answers.is_empty() {
-        let item = |(name, _): &(String, &'static Vague)| format!("…={name}");
-        answers.push((String::new(), open.iter().map(item).collect()));
+        let item = |(name, _): &(String, &'static AmbiguousFunction)| format!("…={name}");
+        answers.push((String::new(), unresolved.iter().map(item).collect()));
     }
     let is_stack =
-        open.iter().any(|(name, _)| matches!(name.to_lowercase().as_str(), "push" | "pop"));
+        unresolved.iter().any(|(name, _)| matches!(name.to_lowercase().as_str(), "push" | "pop"));
     let stack = if is_stack { " (Squall has a model for queues, but none for stacks)" } else { "" };
-    Question {
-        what: format!("the meaning of {} is ambiguous{stack}", names.join(" and ")),
+    MappingQuestion {
+        problem: format!("the meaning of {} is ambiguous{stack}", names.join(" and ")),
         answers,
     }
 }
@@ -191,30 +206,31 @@ fn of_vague(
 mod tests {
     use super::*;
 
-    fn of(names: &[&str]) -> Result<Functions, Question> {
+    fn resolve(names: &[&str]) -> Result<FunctionMap, MappingQuestion> {
         let names = names.iter().map(|name| (*name).to_owned());
-        Functions::of(names, &FieldNames::default(), |name| name == "fetch")
+        FunctionMap::resolve(names, &FieldMapping::default(), |name| name == "fetch")
     }
 
     #[test]
-    fn what_may_mean_two_things_is_asked_unless_the_others_tell() {
-        let asked =
-            |names: &[&str]| of(names).unwrap_err().asked(None, &FieldNames::default()).to_string();
+    fn ambiguous_names_need_a_mapping_unless_other_functions_resolve_them() {
+        let error = |names: &[&str]| {
+            resolve(names).unwrap_err().into_error(None, &FieldMapping::default()).to_string()
+        };
         assert_eq!(
-            asked(&["push", "pop"]),
+            error(&["push", "pop"]),
             "the meaning of `push` and `pop` is ambiguous (Squall has a model for queues, but \
              none for stacks); for a queue, type `--fields enqueue=push,dequeue=pop`"
         );
-        assert!(asked(&["publish", "fetch"]).contains("enqueue=publish,drain=fetch"));
+        assert!(error(&["publish", "fetch"]).contains("enqueue=publish,drain=fetch"));
         // On a queue, a final `read` removes the remaining messages.
-        let messages = asked(&["publish", "deliver", "read"]);
+        let messages = error(&["publish", "deliver", "read"]);
         assert!(messages.contains("enqueue=publish,dequeue=deliver,dequeue=read`"), "{messages}");
-        assert!(asked(&["0", "1"]).contains("`--fields read=0,write=1`"), "{}", asked(&["0", "1"]));
-        assert!(asked(&["0", "7"]).contains("`--fields read=0,…=7`"), "{}", asked(&["0", "7"]));
-        assert_eq!(of(&["enqueue", "pop"]).unwrap().get("pop"), Some("dequeue"));
-        assert_eq!(of(&["SET", "del"]).unwrap().get("del"), Some("delete"));
-        assert_eq!(of(&["add", "del"]).unwrap().get("del"), Some("remove"));
+        assert!(error(&["0", "1"]).contains("`--fields read=0,write=1`"), "{}", error(&["0", "1"]));
+        assert!(error(&["0", "7"]).contains("`--fields read=0,…=7`"), "{}", error(&["0", "7"]));
+        assert_eq!(resolve(&["enqueue", "pop"]).unwrap().get("pop"), Some("dequeue"));
+        assert_eq!(resolve(&["SET", "del"]).unwrap().get("del"), Some("delete"));
+        assert_eq!(resolve(&["add", "del"]).unwrap().get("del"), Some("remove"));
         // Next to an unknown function (here a turnstile's `coin`), an ambiguous name is left alone.
-        assert_eq!(of(&["coin", "push"]).unwrap().get("push"), Some("push"));
+        assert_eq!(resolve(&["coin", "push"]).unwrap().get("push"), Some("push"));
     }
 }

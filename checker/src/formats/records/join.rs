@@ -6,31 +6,31 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::clock::{Scale, Stamp, unit_ns};
-use super::layout::Layout;
-use super::question::{Question, shown};
-use super::record::words;
-use super::roles::Role;
-use super::source::at;
-use super::steps::{NONE, Step, Steps};
-use super::words::Stage;
-use crate::formats::text::Findings;
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::event::{Event, EventType, Process};
-use crate::history::line::{Actor, Json, Line, Text, UNNAMED};
-use crate::history::moments::STEP_NS;
-use crate::history::names::Names;
-use crate::history::pairing::{ACTORS, Pairing, TIME_NS_MAX};
+use super::clock::{RawTimestamp, TimeScale, suffix_unit_ns};
+use super::events::{EventCollector, NONE, RecordEvent};
+use super::layout::FieldLayout;
+use super::question::{MappingQuestion, quote_name};
+use super::record::unquote;
+use super::roles::FieldRole;
+use super::source::error_at_line;
+use super::synonyms::EventPhase;
+use crate::formats::text::ReadDiagnostics;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::event::{EventProcess, EventType, HistoryEvent};
+use crate::history::line::{BorrowedEvent, EventValue, NameText, ProcessRef, UNNAMED};
+use crate::history::names::NameTable;
+use crate::history::pairing::{EventPairer, NON_CLIENT_PROCESSES, TIME_NS_MAX};
+use crate::history::time_mapping::SYNTHETIC_STEP_NS;
 use crate::history::values::ValueId;
-use crate::history::vocabulary::Term;
-use crate::history::{History, Mark};
+use crate::history::vocabulary::VocabularyTerm;
+use crate::history::{History, NonClientEvent};
 use crate::sorting::LightSort as _;
 
 const SECOND_NS: i128 = 1_000_000_000;
 
 /// The indices of an operation's invocation and completion events.
 #[derive(Debug, Clone, Copy)]
-struct Joined {
+struct EventPair {
     begin: Option<usize>,
     end: Option<usize>,
 }
@@ -39,46 +39,49 @@ struct Joined {
 ///
 /// # Errors
 /// Reports the line at which the events contradict each other.
-pub(super) fn history(
-    mut all: Steps<'_>,
-    layout: &Layout,
+pub(super) fn build_history(
+    mut collector: EventCollector<'_>,
+    layout: &FieldLayout,
     lines: u64,
-    findings: &Findings,
-) -> Result<History, ReadError> {
-    all.conclude();
-    take_largest_for_never(&mut all.steps);
-    let is_timed = all.steps.iter().any(|step| step.time.is_some() || step.end.is_some());
-    if !is_timed && all.steps.iter().all(|step| step.index.is_some()) {
-        all.steps.light_sort_by_key(|step| step.index);
+    diagnostics: &ReadDiagnostics,
+) -> Result<History, HistoryReadError> {
+    collector.report_skipped_lines();
+    replace_sentinel_ends(&mut collector.events);
+    let is_timed = collector.events.iter().any(|step| step.time.is_some() || step.end.is_some());
+    if !is_timed && collector.events.iter().all(|step| step.index.is_some()) {
+        collector.events.light_sort_by_key(|step| step.index);
     }
-    let times = times(&all, layout, is_timed, findings)?;
+    let times = scale_times(&collector, layout, is_timed, diagnostics)?;
     let mut marks = Vec::new();
-    let joined = if all.are_whole {
-        (0..all.steps.len()).map(|place| Joined { begin: Some(place), end: Some(place) }).collect()
+    let joined = if collector.has_whole_operations {
+        (0..collector.events.len())
+            .map(|index| EventPair { begin: Some(index), end: Some(index) })
+            .collect()
     } else {
-        let by_lines = joined(&all, 0..all.steps.len(), &times, &mut marks);
+        let by_lines = pair_events(&collector, 0..collector.events.len(), &times, &mut marks);
         match by_lines {
             Err(_) if is_timed => {
                 marks.clear();
-                let mut places: Vec<usize> = (0..all.steps.len()).collect();
-                places.light_sort_by_key(|&place| times[place][0]);
-                joined(&all, places.into_iter(), &times, &mut marks).or(by_lines)
+                let mut indices: Vec<usize> = (0..collector.events.len()).collect();
+                indices.light_sort_by_key(|&index| times[index][0]);
+                pair_events(&collector, indices.into_iter(), &times, &mut marks).or(by_lines)
             }
             other => other,
         }?
     };
-    let has_begins =
-        joined.iter().all(|joined| joined.begin.is_some_and(|place| has_begin(&all, place)));
+    let has_begins = joined
+        .iter()
+        .all(|joined| joined.begin.is_some_and(|index| has_invocation(&collector, index)));
     if !is_timed {
-        findings.without_times();
+        diagnostics.mark_untimed();
     }
-    let lacks_ends = layout.lacks_ends();
-    let of_times = [Role::Time, Role::End, Role::Begin];
-    findings.open(|open| {
-        let role = of_times.into_iter().find(|role| layout.has(*role));
-        open.time_field = role.map(|role| layout.name(role).to_owned());
-        open.lacks_begins = !has_begins;
-        open.lacks_ends = lacks_ends;
+    let lacks_ends = layout.lacks_completion_times();
+    let time_roles = [FieldRole::Time, FieldRole::End, FieldRole::Begin];
+    diagnostics.update_ambiguities(|ambiguities| {
+        let role = time_roles.into_iter().find(|role| layout.has(*role));
+        ambiguities.time_field = role.map(|role| layout.name(role).to_owned());
+        ambiguities.lacks_invocations = !has_begins;
+        ambiguities.lacks_completions = lacks_ends;
     });
     let note = match (is_timed, has_begins) {
         (true, true) if lacks_ends => Some(
@@ -95,95 +98,106 @@ pub(super) fn history(
             "the history has no invocation or completion times, so real-time order is not checked",
         ),
     };
-    note.into_iter().for_each(|note| findings.note(note));
-    let mut history =
-        History { lines, values: std::mem::take(&mut all.values), marks, ..History::default() };
-    history.set_extra_fields(std::mem::take(&mut all.extra_fields));
-    let offset_ns = assemble(&mut history, &all, layout, joined, &times)?;
-    for (line, [time_ns, _]) in all.feed_lines.iter().zip(&times[all.steps.len()..]) {
+    note.into_iter().for_each(|note| diagnostics.add_note(note));
+    let mut history = History {
+        lines,
+        values: std::mem::take(&mut collector.values),
+        marks,
+        ..History::default()
+    };
+    history.set_extra_fields(std::mem::take(&mut collector.extra_fields));
+    let offset_ns = add_operations(&mut history, &collector, layout, joined, &times)?;
+    for (line, [time_ns, _]) in collector.feed_lines.iter().zip(&times[collector.events.len()..]) {
         line.add_to(&mut history.feeds, time_ns.saturating_add(offset_ns))?;
     }
     Ok(history)
 }
 
 /// Treats a sentinel such as `u32::MAX` as "never completed" if it is the largest time in the file.
-fn take_largest_for_never(steps: &mut [Step]) {
-    let number = |stamp: Option<Stamp>| match stamp {
-        Some(Stamp::Number(number)) => Some(number),
+fn replace_sentinel_ends(events: &mut [RecordEvent]) {
+    let number = |stamp: Option<RawTimestamp>| match stamp {
+        Some(RawTimestamp::Number(number)) => Some(number),
         _ => None,
     };
-    let last = steps.iter().filter_map(|step| number(step.end).max(number(step.time))).max();
-    let Some(last) = last.map(Stamp::Number).filter(|last| last.is_largest_of_few_bits()) else {
+    let last = events.iter().filter_map(|step| number(step.end).max(number(step.time))).max();
+    let Some(last) = last.map(RawTimestamp::Number).filter(|last| last.is_possible_sentinel())
+    else {
         return;
     };
-    for step in steps.iter_mut().filter(|step| step.end == Some(last)) {
-        step.end = Some(Stamp::Never);
+    for step in events.iter_mut().filter(|step| step.end == Some(last)) {
+        step.end = Some(RawTimestamp::Never);
     }
 }
 
 /// Returns whether an event is an invocation line, or a whole operation with an invocation time.
-fn has_begin(all: &Steps<'_>, place: usize) -> bool {
-    !all.are_whole || all.steps[place].time.is_some()
+fn has_invocation(collector: &EventCollector<'_>, index: usize) -> bool {
+    !collector.has_whole_operations || collector.events[index].time.is_some()
 }
 
 /// Returns the start and end of each event in nanoseconds, followed by the times of the feed lines.
 /// `u64::MAX` marks an operation that never completed.
-fn times(
-    all: &Steps<'_>,
-    layout: &Layout,
+fn scale_times(
+    collector: &EventCollector<'_>,
+    layout: &FieldLayout,
     is_timed: bool,
-    findings: &Findings,
-) -> Result<Vec<[u64; 2]>, ReadError> {
-    if !is_timed && !all.feed_lines.is_empty() && !all.steps.is_empty() {
+    diagnostics: &ReadDiagnostics,
+) -> Result<Vec<[u64; 2]>, HistoryReadError> {
+    if !is_timed && !collector.feed_lines.is_empty() && !collector.events.is_empty() {
         let message = "a change feed can be checked only against operations that have timestamps";
-        return Err(at(1, ReadErrorKind::Meaning(message.into())));
+        return Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
     }
-    if !is_timed && all.feed_lines.is_empty() {
-        return Ok((0..all.steps.len() as u64).map(|place| [place * STEP_NS; 2]).collect());
+    if !is_timed && collector.feed_lines.is_empty() {
+        return Ok((0..collector.events.len() as u64)
+            .map(|index| [index * SYNTHETIC_STEP_NS; 2])
+            .collect());
     }
     let lines = || {
-        let feeds = all.feed_lines.iter().map(|feed| (feed.line, Some(feed.time), None));
-        all.steps.iter().map(|step| (step.line, step.time, step.end)).chain(feeds)
+        let feeds = collector.feed_lines.iter().map(|feed| (feed.line, Some(feed.time), None));
+        collector.events.iter().map(|step| (step.line, step.time, step.end)).chain(feeds)
     };
     let stamps = || lines().flat_map(|(_, time, end)| [time, end]).flatten();
-    let is_date = |stamp: &Stamp| matches!(stamp, Stamp::Date(_));
+    let is_date = |stamp: &RawTimestamp| matches!(stamp, RawTimestamp::Date(_));
     let numbers = || {
         stamps().filter_map(|stamp| match stamp {
-            Stamp::Number(number) => Some(number),
-            Stamp::Date(_) | Stamp::Never => None,
+            RawTimestamp::Number(number) => Some(number),
+            RawTimestamp::Date(_) | RawTimestamp::Never => None,
         })
     };
     if stamps().any(|stamp| is_date(&stamp)) && numbers().next().is_some() {
         let message =
             "some timestamps are numbers and others are dates; use one format for all of them";
-        return Err(at(1, ReadErrorKind::Meaning(message.into())));
+        return Err(error_at_line(1, ReadErrorKind::Meaning(message.into())));
     }
-    let scale = Scale::of(layout.clock(), numbers());
-    let is_plain = numbers().next().is_some() && unit_ns(layout.clock()).is_none();
-    findings.open(|open| open.lacks_unit = is_plain && scale.is_one_to_one());
+    let scale = TimeScale::infer(layout.finest_time_field(), numbers());
+    let is_plain =
+        numbers().next().is_some() && suffix_unit_ns(layout.finest_time_field()).is_none();
+    diagnostics.update_ambiguities(|ambiguities| {
+        ambiguities.lacks_unit = is_plain && scale.is_nanoseconds()
+    });
     // Dates are far from 1970, so count from the second of the earliest one.
     let dates = stamps().filter_map(|stamp| match stamp {
-        Stamp::Date(ns) => Some(ns),
-        Stamp::Number(_) | Stamp::Never => None,
+        RawTimestamp::Date(ns) => Some(ns),
+        RawTimestamp::Number(_) | RawTimestamp::Never => None,
     });
     let first_date_ns = dates.min().unwrap_or_default().div_euclid(SECOND_NS) * SECOND_NS;
     let mut latest_ns = 0;
     let each = lines().map(|(line, time, end)| {
-        let ns = |stamp: Option<Stamp>| match stamp {
-            Some(Stamp::Number(number)) => scale.ns(number).map(Some),
-            Some(Stamp::Date(ns)) => u64::try_from(ns - first_date_ns).ok().map(Some),
-            Some(Stamp::Never) => Some(Some(u64::MAX)),
+        let ns = |stamp: Option<RawTimestamp>| match stamp {
+            Some(RawTimestamp::Number(number)) => scale.to_ns(number).map(Some),
+            Some(RawTimestamp::Date(ns)) => u64::try_from(ns - first_date_ns).ok().map(Some),
+            Some(RawTimestamp::Never) => Some(Some(u64::MAX)),
             None => Some(None),
         };
-        let past = || at(line, ReadErrorKind::Row("the timestamp is too large".into()));
-        let (begin, end) = (ns(time).ok_or_else(past)?, ns(end).ok_or_else(past)?);
+        let too_large =
+            || error_at_line(line, ReadErrorKind::Row("the timestamp is too large".into()));
+        let (begin, end) = (ns(time).ok_or_else(too_large)?, ns(end).ok_or_else(too_large)?);
         // A line without a time keeps its position in the file.
-        let begin_ns = begin.unwrap_or(if all.are_whole { 0 } else { latest_ns });
+        let begin_ns = begin.unwrap_or(if collector.has_whole_operations { 0 } else { latest_ns });
         latest_ns = latest_ns.max(begin_ns);
         Ok([begin_ns, end.unwrap_or(begin_ns)])
     });
-    let mut times: Vec<[u64; 2]> = each.collect::<Result<_, ReadError>>()?;
-    if layout.lacks_ends() {
+    let mut times: Vec<[u64; 2]> = each.collect::<Result<_, HistoryReadError>>()?;
+    if layout.lacks_completion_times() {
         let last_ns = times.iter().map(|[begin_ns, _]| begin_ns + 1).max().unwrap_or_default();
         times.iter_mut().for_each(|[_, end_ns]| *end_ns = last_ns);
     }
@@ -191,50 +205,59 @@ fn times(
 }
 
 /// Pairs each completion with its invocation, visiting the events in the given order.
-fn joined(
-    all: &Steps<'_>,
-    places: impl Iterator<Item = usize>,
+fn pair_events(
+    collector: &EventCollector<'_>,
+    indices: impl Iterator<Item = usize>,
     times: &[[u64; 2]],
-    marks: &mut Vec<Mark>,
-) -> Result<Vec<Joined>, ReadError> {
-    let mut operations: Vec<Joined> = Vec::new();
+    marks: &mut Vec<NonClientEvent>,
+) -> Result<Vec<EventPair>, HistoryReadError> {
+    let mut operations: Vec<EventPair> = Vec::new();
     // Pending operations, keyed by operation ID if there is one, otherwise by process.
-    let mut open: FxHashMap<(u32, u32), usize> = FxHashMap::default();
-    let beginners: rustc_hash::FxHashSet<u32> = all
-        .steps
+    let mut pending: FxHashMap<(u32, u32), usize> = FxHashMap::default();
+    let invokers: rustc_hash::FxHashSet<u32> = collector
+        .events
         .iter()
-        .filter(|step| step.stage == Stage::Begun)
+        .filter(|step| step.phase == EventPhase::Invoked)
         .map(|step| step.process)
         .collect();
-    for place in places {
-        let step = &all.steps[place];
-        let is_actor =
-            all.names.get(step.process as usize).is_some_and(|name| ACTORS.contains(&name));
-        let who = if step.id == NONE { (step.process, nameless(step)) } else { (NONE, step.id) };
-        match (step.stage, open.remove(&who)) {
-            _ if is_actor => marks.push(mark(all, step, times[place][0])),
-            (Stage::Begun, None) => {
-                open.insert(who, operations.len());
-                operations.push(Joined { begin: Some(place), end: None });
+    for index in indices {
+        let step = &collector.events[index];
+        let is_actor = collector
+            .names
+            .get(step.process as usize)
+            .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name));
+        let who = if step.id == NONE {
+            (step.process, fallback_pairing_key(step))
+        } else {
+            (NONE, step.id)
+        };
+        match (step.phase, pending.remove(&who)) {
+            _ if is_actor => marks.push(non_client_event(collector, step, times[index][0])),
+            (EventPhase::Invoked, None) => {
+                pending.insert(who, operations.len());
+                operations.push(EventPair { begin: Some(index), end: None });
             }
-            (Stage::Begun, Some(before)) => {
-                let line = operations[before].begin.map_or(0, |begin| all.steps[begin].line);
-                return Err(two_open(all, step, line));
+            (EventPhase::Invoked, Some(before)) => {
+                let line = operations[before].begin.map_or(0, |begin| collector.events[begin].line);
+                return Err(overlapping_invocation_error(collector, step, line));
             }
-            (_, Some(begun)) => operations[begun].end = Some(place),
-            (Stage::Returned | Stage::Ended(EventType::Ok), None)
-                if !beginners.contains(&step.process) =>
+            (_, Some(begun)) => operations[begun].end = Some(index),
+            (EventPhase::Returned | EventPhase::Completed(EventType::Ok), None)
+                if !invokers.contains(&step.process) =>
             {
-                operations.push(Joined { begin: None, end: Some(place) });
+                operations.push(EventPair { begin: None, end: Some(index) });
             }
-            (Stage::Ended(EventType::Info), None) => marks.push(mark(all, step, times[place][0])),
-            (_, None) if !beginners.contains(&step.process) => {}
+            (EventPhase::Completed(EventType::Info), None) => {
+                marks.push(non_client_event(collector, step, times[index][0]))
+            }
+            (_, None) if !invokers.contains(&step.process) => {}
             (_, None) => {
-                let who = all.names.get(step.process as usize).map_or_else(String::new, shown);
+                let who =
+                    collector.names.get(step.process as usize).map_or_else(String::new, quote_name);
                 let message = format!(
                     "this line completes an operation, but process {who} has no pending invocation"
                 );
-                return Err(at(step.line, ReadErrorKind::Operation(message)));
+                return Err(error_at_line(step.line, ReadErrorKind::Operation(message)));
             }
         }
     }
@@ -242,17 +265,21 @@ fn joined(
 }
 
 /// Returns the function by which to pair an event that has no process; otherwise `NONE`.
-fn nameless(step: &Step) -> u32 {
+fn fallback_pairing_key(step: &RecordEvent) -> u32 {
     if step.process == NONE { step.f } else { NONE }
 }
 
-fn two_open(all: &Steps<'_>, step: &Step, line: u64) -> ReadError {
-    let what = match all.names.get(step.process as usize) {
+fn overlapping_invocation_error(
+    collector: &EventCollector<'_>,
+    step: &RecordEvent,
+    line: u64,
+) -> HistoryReadError {
+    let what = match collector.names.get(step.process as usize) {
         Some(name) => {
             format!(
                 "process {} invokes an operation while its operation from line {line} is still \
                  pending",
-                shown(name)
+                quote_name(name)
             )
         }
         None => format!(
@@ -265,60 +292,64 @@ fn two_open(all: &Steps<'_>, step: &Step, line: u64) -> ReadError {
         "an ID or process field that tells the two operations apart".to_owned(),
         vec![item.to_owned()],
     )];
-    Question { what, answers }.asked(Some(step.line), all.given)
+    MappingQuestion { problem: what, answers }.into_error(Some(step.line), collector.mapping)
 }
 
-fn mark(all: &Steps<'_>, step: &Step, time: u64) -> Mark {
-    let name = |place: u32| all.names.get(place as usize).unwrap_or_default().to_owned();
+fn non_client_event(
+    collector: &EventCollector<'_>,
+    step: &RecordEvent,
+    time: u64,
+) -> NonClientEvent {
+    let name = |index: u32| collector.names.get(index as usize).unwrap_or_default().to_owned();
     let value = if step.result == ValueId::NONE { step.argument } else { step.result };
-    let event = Event {
+    let event = HistoryEvent {
         index: step.index.unwrap_or_default(),
         time,
         kind: EventType::Info,
-        process: Process::Named(name(step.process)),
+        process: EventProcess::Named(name(step.process)),
         f: name(step.f),
         key: None,
-        value: serde_json::from_str(&all.values.text(value)).unwrap_or_default(),
+        value: serde_json::from_str(&collector.values.text(value)).unwrap_or_default(),
         node: None,
         error: None,
         extra: serde_json::Map::new(),
     };
-    Mark { line: step.line, event }
+    NonClientEvent { line: step.line, event }
 }
 
 /// Generates invocation times for operations that lack one. They precede all times in the file and
 /// keep each client's order.
-struct Turns {
-    taken: FxHashMap<u32, u64>,
+struct SyntheticInvocations {
+    counts: FxHashMap<u32, u64>,
     /// Offset added to the file's times to make room for the generated ones.
-    first_ns: u64,
+    offset_ns: u64,
 }
 
-impl Turns {
-    fn of(all: &Steps<'_>, joined: &[Joined]) -> Turns {
+impl SyntheticInvocations {
+    fn new(collector: &EventCollector<'_>, joined: &[EventPair]) -> SyntheticInvocations {
         let mut counts: FxHashMap<u32, u64> = FxHashMap::default();
         for operation in joined {
             if let Some(end) = operation.end
-                && operation.begin.is_none_or(|begin| !has_begin(all, begin))
+                && operation.begin.is_none_or(|begin| !has_invocation(collector, begin))
             {
-                *counts.entry(all.steps[end].process).or_default() += 1;
+                *counts.entry(collector.events[end].process).or_default() += 1;
             }
         }
         let first_ns = counts.values().max().copied().unwrap_or_default();
-        Turns { taken: FxHashMap::default(), first_ns }
+        SyntheticInvocations { counts: FxHashMap::default(), offset_ns: first_ns }
     }
 
-    fn next(&mut self, process: u32) -> u64 {
-        let taken = self.taken.entry(process).or_default();
-        *taken += 1;
-        *taken - 1
+    fn next_time_ns(&mut self, process: u32) -> u64 {
+        let count = self.counts.entry(process).or_default();
+        *count += 1;
+        *count - 1
     }
 }
 
 /// Assigns process numbers to operations. A process runs one operation at a time, so an operation
 /// that overlaps another, or follows an indeterminate one, gets a separate number.
-struct Processes<'a> {
-    names: &'a Names,
+struct ProcessAllocator<'a> {
+    names: &'a NameTable,
     /// For each client name, its process numbers and the time until which each is busy.
     lanes: FxHashMap<u32, Vec<(u64, u64)>>,
     next: u64,
@@ -326,19 +357,22 @@ struct Processes<'a> {
     process_names: BTreeMap<u64, std::sync::Arc<str>>,
 }
 
-impl<'a> Processes<'a> {
-    fn of(all: &'a Steps<'_>) -> Processes<'a> {
-        let number = |step: &Step| match all.names.get(step.process as usize) {
+impl<'a> ProcessAllocator<'a> {
+    fn new(collector: &'a EventCollector<'_>) -> ProcessAllocator<'a> {
+        let number = |step: &RecordEvent| match collector.names.get(step.process as usize) {
             Some(name) => name.parse::<u64>().ok().filter(|number| *number < 1 << 32),
             None => Some(0),
         };
-        let is_actor = |step: &&Step| {
-            all.names.get(step.process as usize).is_some_and(|name| ACTORS.contains(&name))
+        let is_actor = |step: &&RecordEvent| {
+            collector
+                .names
+                .get(step.process as usize)
+                .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name))
         };
-        let steps = all.steps.iter().filter(|step| !is_actor(step));
+        let steps = collector.events.iter().filter(|step| !is_actor(step));
         let highest = steps.map(number).try_fold(0, |highest, number| Some(highest.max(number?)));
-        Processes {
-            names: &all.names,
+        ProcessAllocator {
+            names: &collector.names,
             lanes: FxHashMap::default(),
             next: highest.map_or(0, |highest| highest + 1),
             numbers_are_names: highest.is_some(),
@@ -346,7 +380,7 @@ impl<'a> Processes<'a> {
         }
     }
 
-    fn take(&mut self, name: u32, begin_ns: u64, end_ns: u64, may_overlap: bool) -> u64 {
+    fn allocate(&mut self, name: u32, begin_ns: u64, end_ns: u64, may_overlap: bool) -> u64 {
         let lanes = self.lanes.entry(name).or_default();
         let free = lanes.iter_mut().find(|(_, until)| may_overlap || *until <= begin_ns);
         if let Some((number, until)) = free.filter(|_| name != NONE) {
@@ -372,47 +406,52 @@ impl<'a> Processes<'a> {
 
 /// Adds the operations to the history, with the same validation as for native lines. Returns the
 /// offset that was added to the file's times.
-fn assemble(
+fn add_operations(
     history: &mut History,
-    all: &Steps<'_>,
-    layout: &Layout,
-    mut joined: Vec<Joined>,
+    collector: &EventCollector<'_>,
+    layout: &FieldLayout,
+    mut joined: Vec<EventPair>,
     times: &[[u64; 2]],
-) -> Result<u64, ReadError> {
-    let begin_ns = |joined: &Joined| joined.begin.or(joined.end).map_or(0, |place| times[place][0]);
+) -> Result<u64, HistoryReadError> {
+    let begin_ns =
+        |joined: &EventPair| joined.begin.or(joined.end).map_or(0, |index| times[index][0]);
     joined.light_sort_by_key(begin_ns);
-    let mut pairing = Pairing::of_raw_values();
-    let mut processes = Processes::of(all);
-    let mut turns = Turns::of(all, &joined);
-    let first_ns = turns.first_ns;
-    let later = |time_ns: u64| time_ns.saturating_add(first_ns);
+    let mut pairing = EventPairer::for_raw_values();
+    let mut processes = ProcessAllocator::new(collector);
+    let mut synthetic = SyntheticInvocations::new(collector, &joined);
+    let first_ns = synthetic.offset_ns;
+    let shift = |time_ns: u64| time_ns.saturating_add(first_ns);
     for (number, operation) in (0..).zip(&joined) {
         let Some(first) = operation.begin.or(operation.end) else { continue };
-        let step = &all.steps[first];
+        let step = &collector.events[first];
         let is_whole = operation.begin == operation.end || operation.begin.is_none();
-        let is_dated = operation.begin.is_some_and(|place| has_begin(all, place));
-        let begin = if is_dated { later(times[first][0]) } else { turns.next(step.process) };
-        let mut take = |line: &Line<'_>, number_of_line: u64| {
-            let taken = pairing.take(history, number, line, number_of_line);
-            taken.map_err(|kind| named(kind, number, all, step))
+        let is_dated = operation.begin.is_some_and(|index| has_invocation(collector, index));
+        let begin =
+            if is_dated { shift(times[first][0]) } else { synthetic.next_time_ns(step.process) };
+        let mut add_line = |line: &BorrowedEvent<'_>, number_of_line: u64| {
+            let taken = pairing.add_event(history, number, line, number_of_line);
+            taken.map_err(|kind| client_error(kind, number, collector, step))
         };
-        take(&line(all, step, (number, begin), EventType::Invoke, None), step.line)?;
+        add_line(
+            &native_line(collector, step, (number, begin), EventType::Invoke, None),
+            step.line,
+        )?;
         let mut end_ns = u64::MAX;
-        if let Some(place) = operation.end {
-            let end = &all.steps[place];
-            let returned = later(times[place][usize::from(is_whole)]);
-            let kind = match end.stage {
+        if let Some(index) = operation.end {
+            let end = &collector.events[index];
+            let returned = shift(times[index][usize::from(is_whole)]);
+            let kind = match end.phase {
                 _ if returned == u64::MAX => EventType::Info,
-                Stage::Ended(kind) => kind,
-                Stage::Begun | Stage::Returned => EventType::Ok,
+                EventPhase::Completed(kind) => kind,
+                EventPhase::Invoked | EventPhase::Returned => EventType::Ok,
             };
             let has_end = (begin..=TIME_NS_MAX).contains(&returned);
             let time = if kind == EventType::Info && !has_end { begin } else { returned };
             end_ns = if kind == EventType::Info { u64::MAX } else { returned };
-            take(&line(all, end, (number, time), kind, Some(step)), end.line)?;
+            add_line(&native_line(collector, end, (number, time), kind, Some(step)), end.line)?;
         }
-        let may_overlap = !is_dated || layout.lacks_ends();
-        let process = processes.take(step.process, begin, end_ns, may_overlap);
+        let may_overlap = !is_dated || layout.lacks_completion_times();
+        let process = processes.allocate(step.process, begin, end_ns, may_overlap);
         if let Some(operation) = history.operations.last_mut() {
             operation.process = process;
         }
@@ -423,49 +462,54 @@ fn assemble(
 }
 
 /// Builds an error that refers to the process by its name in the file.
-fn named(kind: ReadErrorKind, number: u64, all: &Steps<'_>, step: &Step) -> ReadError {
-    let name = all.names.get(step.process as usize).unwrap_or("without a name");
+fn client_error(
+    kind: ReadErrorKind,
+    number: u64,
+    collector: &EventCollector<'_>,
+    step: &RecordEvent,
+) -> HistoryReadError {
+    let name = collector.names.get(step.process as usize).unwrap_or("without a name");
     let text = kind
         .to_string()
-        .replace(&format!("process {number} "), &format!("process {} ", shown(name)));
-    at(step.line, ReadErrorKind::OfClient(text))
+        .replace(&format!("process {number} "), &format!("process {} ", quote_name(name)));
+    error_at_line(step.line, ReadErrorKind::OfClient(text))
 }
 
 /// Converts an invocation or completion to a native event line. For a completion, `begun` is its
 /// invocation.
-fn line<'s>(
-    all: &'s Steps<'_>,
-    step: &'s Step,
+fn native_line<'s>(
+    collector: &'s EventCollector<'_>,
+    step: &'s RecordEvent,
     (process, time): (u64, u64),
     kind: EventType,
-    begun: Option<&'s Step>,
-) -> Line<'s> {
-    let name = |place: u32| all.names.get(place as usize);
-    let text = |place: u32| name(place).map(|name| Text(Cow::Borrowed(name)));
+    begun: Option<&'s RecordEvent>,
+) -> BorrowedEvent<'s> {
+    let name = |index: u32| collector.names.get(index as usize);
+    let text = |index: u32| name(index).map(|name| NameText(Cow::Borrowed(name)));
     let f = name(step.f).or_else(|| begun.and_then(|begun| name(begun.f))).unwrap_or(UNNAMED);
-    let is_done = |value: ValueId| matches!(&*all.values.text(value), "true" | "false");
+    let is_done = |value: ValueId| matches!(&*collector.values.text(value), "true" | "false");
     let (value, kind) = match (kind, f) {
         (EventType::Invoke, _) => (step.argument, kind),
         // The success flag of a `cas` is not a register value.
         (EventType::Ok, "cas") if step.result == ValueId::NONE || is_done(step.result) => {
             let was_refused =
-                step.result != ValueId::NONE && &*all.values.text(step.result) == "false";
+                step.result != ValueId::NONE && &*collector.values.text(step.result) == "false";
             let argument = begun.map_or(step.argument, |begun| begun.argument);
             (argument, if was_refused { EventType::Fail } else { kind })
         }
         _ => (step.result, kind),
     };
-    Line {
+    BorrowedEvent {
         time,
         kind,
-        process: Actor::Client(process),
-        f: Text(Cow::Borrowed(f)),
+        process: ProcessRef::Client(process),
+        f: NameText(Cow::Borrowed(f)),
         key: text(step.key),
-        value: (value != ValueId::NONE).then_some(Json::Known(value)),
+        value: (value != ValueId::NONE).then_some(EventValue::Known(value)),
         node: text(step.node),
         error: name(step.error).filter(|error| match kind {
             EventType::Invoke => false,
-            EventType::Ok => Term::from_answer(&words(error)).is_some(),
+            EventType::Ok => VocabularyTerm::from_response(&unquote(error)).is_some(),
             EventType::Fail | EventType::Info => true,
         }),
     }

@@ -5,21 +5,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clock::unit_ns;
-use super::content::{SPANS, differ, looks_like, role_of};
-use super::given::FieldNames;
-use super::proposal::{Proposal, takes_value, words_of};
-use super::question::{Question, shown};
-use super::record::{Record, words};
-use super::roles::{Role, plain};
-use super::words::Stage;
-use crate::history::vocabulary::Term;
+use super::clock::suffix_unit_ns;
+use super::content::{DURATION_NAMES, fields_conflict, infer_role, resembles_role};
+use super::mapping::FieldMapping;
+use super::proposal::{MappingProposal, field_values, requires_argument};
+use super::question::{MappingQuestion, quote_name};
+use super::record::{RawRecord, unquote};
+use super::roles::{FieldRole, normalize_name};
+use super::synonyms::EventPhase;
+use crate::history::vocabulary::VocabularyTerm;
 use crate::sorting::LightSort as _;
 
 /// The role of each field in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Layout {
-    fields: Vec<(Role, String)>,
+pub(super) struct FieldLayout {
+    fields: Vec<(FieldRole, String)>,
     /// Fields without a known role, or that duplicate another field.
     pub(super) ignored: Vec<String>,
     /// Fields of the [vocabulary](crate::history::vocabulary), which normalisation reads.
@@ -27,14 +27,17 @@ pub(super) struct Layout {
 }
 
 /// Field names of Squall's native one-operation-per-line format.
-const OWN: [&str; 5] = ["proc", "inv", "ret", "arg", "res"];
+const NATIVE_NAMES: [&str; 5] = ["proc", "inv", "ret", "arg", "res"];
 
-impl Layout {
+impl FieldLayout {
     /// Infers the layout from the first records of a file.
     ///
     /// # Errors
     /// Returns a question if only the user can resolve the layout.
-    pub(super) fn of(sample: &[Record], given: &FieldNames) -> Result<Layout, Question> {
+    pub(super) fn infer(
+        sample: &[RawRecord],
+        mapping: &FieldMapping,
+    ) -> Result<FieldLayout, MappingQuestion> {
         let mut names: Vec<&str> = Vec::new();
         for (name, _) in sample.iter().flat_map(|record| &record.fields) {
             if !names.contains(&name.as_str()) {
@@ -43,79 +46,91 @@ impl Layout {
         }
         // An ignored name may be a function, and an expected value may first appear after the
         // sample.
-        let is_missing = |(role, name): &&(Role, String)| {
-            !matches!(role, Role::Ignore | Role::Expected) && !names.contains(&name.as_str())
+        let is_missing = |(role, name): &&(FieldRole, String)| {
+            !matches!(role, FieldRole::Ignore | FieldRole::Expected)
+                && !names.contains(&name.as_str())
         };
-        if let Some((role, theirs)) = given.fields.iter().find(is_missing) {
-            let all: Vec<String> = names.iter().map(|name| shown(name)).collect();
+        if let Some((role, external)) = mapping.fields.iter().find(is_missing) {
+            let all: Vec<String> = names.iter().map(|name| quote_name(name)).collect();
             let what = format!(
-                "`--fields {}={theirs}`: no line has this field; the file has the fields {}",
-                role.word(),
+                "`--fields {}={external}`: no line has this field; the file has the fields {}",
+                role.option_name(),
                 all.join(", ")
             );
-            return Err(Question { what, answers: Vec::new() });
+            return Err(MappingQuestion { problem: what, answers: Vec::new() });
         }
         // A `txn` field that holds a list is not a transaction ID, and may be the value.
         let is_term = |name: &str| {
             let mut values = sample.iter().filter_map(|record| record.get(name));
-            Term::from_field(name).is_some() && !values.any(|value| value.starts_with('['))
+            VocabularyTerm::from_field(name).is_some()
+                && !values.any(|value| value.starts_with('['))
         };
-        let mut layout = Layout::default();
+        let mut layout = FieldLayout::default();
         for name in names {
-            let role = given.role(name).or_else(|| {
-                role_of(name, sample, given)
-                    .filter(|role| given.fields.iter().all(|(given, _)| given != role))
+            let role = mapping.role(name).or_else(|| {
+                infer_role(name, sample, mapping)
+                    .filter(|role| mapping.fields.iter().all(|(mapping, _)| mapping != role))
             });
             match role {
-                None if given.term(name).is_some() || is_term(name) => {
+                None if mapping.term(name).is_some() || is_term(name) => {
                     layout.terms.push(name.to_owned());
                 }
-                Some(Role::Ignore) | None => layout.ignored.push(name.to_owned()),
+                Some(FieldRole::Ignore) | None => layout.ignored.push(name.to_owned()),
                 Some(role) => layout.fields.push((role, name.to_owned())),
             }
         }
-        layout.settle_rivals(sample, given)?;
-        layout.drop_line_numbers(sample);
-        layout.ask_for_missing(sample, given)?;
-        layout.ask_for_duration(given)?;
+        layout.resolve_duplicate_roles(sample, mapping)?;
+        layout.drop_unusable_id_field(sample);
+        layout.require_essential_roles(sample, mapping)?;
+        layout.resolve_duration_field(mapping)?;
         Ok(layout)
     }
 
     /// Assigns roles to fields that first appear after the sample, such as the first `error`.
-    pub(super) fn adopt_new_fields(&mut self, record: &Record, given: &FieldNames) {
+    pub(super) fn adopt_new_fields(&mut self, record: &RawRecord, mapping: &FieldMapping) {
         for (name, value) in &record.fields {
             if self.role(name).is_some() || self.ignored.contains(name) || self.terms.contains(name)
             {
                 continue;
             }
-            let is_outcome = || given.stage(&words(value)).or(Stage::of(&words(value))).is_some();
-            let is_claimed = |role: Role| given.fields.iter().any(|(given, _)| *given == role);
-            let by_name = Role::of_field(name).filter(|role| match role {
+            let is_outcome = || {
+                mapping
+                    .phase(&unquote(value))
+                    .or(EventPhase::from_synonym(&unquote(value)))
+                    .is_some()
+            };
+            let is_claimed =
+                |role: FieldRole| mapping.fields.iter().any(|(mapping, _)| *mapping == role);
+            let by_name = FieldRole::from_field_name(name).filter(|role| match role {
                 _ if is_claimed(*role) => false,
-                Role::Outcome => is_outcome(),
-                Role::Error | Role::Value | Role::Argument | Role::Result => true,
-                Role::Expected | Role::New => true,
+                FieldRole::Outcome => is_outcome(),
+                FieldRole::Error | FieldRole::Value | FieldRole::Argument | FieldRole::Result => {
+                    true
+                }
+                FieldRole::Expected | FieldRole::New => true,
                 _ => false,
             });
-            match given.role(name).or(by_name) {
-                Some(Role::Ignore) | None => self.ignored.push(name.clone()),
+            match mapping.role(name).or(by_name) {
+                Some(FieldRole::Ignore) | None => self.ignored.push(name.clone()),
                 Some(role) => self.fields.push((role, name.clone())),
             }
         }
     }
 
-    pub(super) fn role(&self, name: &str) -> Option<Role> {
+    pub(super) fn role(&self, name: &str) -> Option<FieldRole> {
         self.fields.iter().find(|(_, field)| field == name).map(|(role, _)| *role)
     }
 
     /// Returns the factor that converts a time field's unit to the finest unit in the file.
-    pub(super) fn factor(&self, name: &str) -> i128 {
-        unit_ns(name).zip(unit_ns(self.clock())).map_or(1, |(own, finest)| (own / finest).max(1))
+    pub(super) fn unit_factor(&self, name: &str) -> i128 {
+        suffix_unit_ns(name)
+            .zip(suffix_unit_ns(self.finest_time_field()))
+            .map_or(1, |(own, finest)| (own / finest).max(1))
     }
 
     /// Returns the record's value for a role, preferring a field that is not `null`.
-    pub(super) fn get<'r>(&self, record: &'r Record, role: Role) -> Option<&'r str> {
-        let fields = self.fields.iter().filter(|(of, _)| *of == role);
+    pub(super) fn get<'r>(&self, record: &'r RawRecord, role: FieldRole) -> Option<&'r str> {
+        let fields = self.fields.iter().filter(|(field_role, _)| *field_role == role);
         let mut values = fields.filter_map(|(_, name)| record.get(name));
         let first = values.next()?;
         if first == "null" {
@@ -126,74 +141,84 @@ impl Layout {
     }
 
     /// Returns the record's key. Several key fields are combined into a JSON array.
-    pub(super) fn key(&self, record: &Record) -> Option<String> {
-        let fields = self.fields.iter().filter(|(of, _)| *of == Role::Key);
+    pub(super) fn key(&self, record: &RawRecord) -> Option<String> {
+        let fields = self.fields.iter().filter(|(field_role, _)| *field_role == FieldRole::Key);
         let parts: Vec<&str> = fields
             .filter_map(|(_, name)| record.get(name))
             .filter(|value| *value != "null")
             .collect();
         match parts[..] {
             [] => None,
-            [one] => Some(words(one)),
+            [one] => Some(unquote(one)),
             _ => Some(format!("[{}]", parts.join(","))),
         }
     }
 
     /// Treats an unrecognised field as the key, or as part of a composite key.
-    pub(super) fn take_key(&mut self, name: &str) {
+    pub(super) fn add_key_field(&mut self, name: &str) {
         self.ignored.retain(|ignored| ignored != name);
-        self.fields.push((Role::Key, name.to_owned()));
+        self.fields.push((FieldRole::Key, name.to_owned()));
     }
 
     /// Returns whether any field has this role.
-    pub(super) fn has(&self, role: Role) -> bool {
-        self.fields.iter().any(|(of, _)| *of == role)
+    pub(super) fn has(&self, role: FieldRole) -> bool {
+        self.fields.iter().any(|(field_role, _)| *field_role == role)
     }
 
     /// Returns the names of all fields with this role.
-    pub(super) fn names(&self, role: Role) -> impl Iterator<Item = &str> {
-        self.fields.iter().filter(move |(of, _)| *of == role).map(|(_, name)| name.as_str())
+    pub(super) fn names(&self, role: FieldRole) -> impl Iterator<Item = &str> {
+        self.fields
+            .iter()
+            .filter(move |(field_role, _)| *field_role == role)
+            .map(|(_, name)| name.as_str())
     }
 
     /// Returns the name of the first field with this role, or `""` if there is none.
-    pub(super) fn name(&self, role: Role) -> &str {
-        self.fields.iter().find(|(of, _)| *of == role).map_or("", |(_, name)| name)
+    pub(super) fn name(&self, role: FieldRole) -> &str {
+        self.fields.iter().find(|(field_role, _)| *field_role == role).map_or("", |(_, name)| name)
     }
 
     /// Returns whether each line is an operation with an invocation time but no completion time.
-    pub(super) fn lacks_ends(&self) -> bool {
-        self.has(Role::Begin)
-            && ![Role::End, Role::Time, Role::Duration, Role::Type]
+    pub(super) fn lacks_completion_times(&self) -> bool {
+        self.has(FieldRole::Begin)
+            && ![FieldRole::End, FieldRole::Time, FieldRole::Duration, FieldRole::Type]
                 .into_iter()
                 .any(|role| self.has(role))
     }
 
     /// Returns the time field with the finest unit suffix. All times are converted to its unit.
-    pub(super) fn clock(&self) -> &str {
-        let roles = [Role::Time, Role::Begin, Role::End, Role::Duration].into_iter();
+    pub(super) fn finest_time_field(&self) -> &str {
+        let roles =
+            [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration].into_iter();
         let names = roles.filter(|role| self.has(*role)).map(|role| self.name(role));
-        names.min_by_key(|name| unit_ns(name).unwrap_or(i128::MAX)).unwrap_or_default()
+        names.min_by_key(|name| suffix_unit_ns(name).unwrap_or(i128::MAX)).unwrap_or_default()
     }
 
     /// Adopts a duration field if completion times are missing, or asks the user unless both units
     /// are known. A duration often has another unit than the start, and too early an end causes
     /// false positives.
-    fn ask_for_duration(&mut self, given: &FieldNames) -> Result<(), Question> {
-        let is_span = |name: &String| {
-            given.role(name).is_none() && SPANS.iter().any(|span| plain(name).contains(span))
+    fn resolve_duration_field(&mut self, mapping: &FieldMapping) -> Result<(), MappingQuestion> {
+        let is_duration = |name: &String| {
+            mapping.role(name).is_none()
+                && DURATION_NAMES.iter().any(|span| normalize_name(name).contains(span))
         };
-        let Some(place) = self.ignored.iter().position(is_span).filter(|_| self.lacks_ends())
+        let Some(index) =
+            self.ignored.iter().position(is_duration).filter(|_| self.lacks_completion_times())
         else {
             return Ok(());
         };
-        let (name, begin) = (self.ignored.remove(place), self.name(Role::Begin));
-        if unit_ns(&name).and(unit_ns(begin)).is_some() {
-            self.fields.push((Role::Duration, name));
+        let (name, begin) = (self.ignored.remove(index), self.name(FieldRole::Begin));
+        if suffix_unit_ns(&name).and(suffix_unit_ns(begin)).is_some() {
+            self.fields.push((FieldRole::Duration, name));
             return Ok(());
         }
-        let unit = format!("a duration in the same unit as {}", shown(begin));
-        Err(Question {
-            what: format!("{} looks like {}", shown(&name), Role::Duration.description()),
+        let unit = format!("a duration in the same unit as {}", quote_name(begin));
+        Err(MappingQuestion {
+            problem: format!(
+                "{} looks like {}",
+                quote_name(&name),
+                FieldRole::Duration.description()
+            ),
             answers: vec![
                 (unit, vec![format!("duration={name}")]),
                 ("a field that should be ignored".to_owned(), vec![format!("ignore={name}")]),
@@ -202,21 +227,28 @@ impl Layout {
     }
 
     /// Returns whether every field has the name that Squall's native format uses.
-    pub(super) fn is_own(&self) -> bool {
+    pub(super) fn is_native(&self) -> bool {
         let known = ["time", "type", "process", "f", "key", "value", "index", "error"];
-        let is_own = |name: &str, role: Role| role.word() == name && known.contains(&name);
+        let is_own =
+            |name: &str, role: FieldRole| role.option_name() == name && known.contains(&name);
         // The node does not affect the verdict, and normalisation finds the expected value by
         // itself.
-        self.fields
-            .iter()
-            .all(|(role, name)| is_own(name, *role) || matches!(role, Role::Node | Role::Expected))
+        self.fields.iter().all(|(role, name)| {
+            is_own(name, *role) || matches!(role, FieldRole::Node | FieldRole::Expected)
+        })
     }
 
     /// Keeps one field per role, unless the fields never occur together or form a composite key.
-    fn settle_rivals(&mut self, sample: &[Record], given: &FieldNames) -> Result<(), Question> {
-        let is_own = |name: &str, role: Role| name == role.word() || OWN.contains(&name);
-        self.fields.light_sort_by_key(|(role, name)| !is_own(name, *role));
-        let mut settled: Vec<(Role, String)> = Vec::new();
+    fn resolve_duplicate_roles(
+        &mut self,
+        sample: &[RawRecord],
+        mapping: &FieldMapping,
+    ) -> Result<(), MappingQuestion> {
+        let is_native = |name: &str, role: FieldRole| {
+            name == role.option_name() || NATIVE_NAMES.contains(&name)
+        };
+        self.fields.light_sort_by_key(|(role, name)| !is_native(name, *role));
+        let mut settled: Vec<(FieldRole, String)> = Vec::new();
         for (role, name) in std::mem::take(&mut self.fields) {
             let pairs = |first: &str| -> Vec<(String, String)> {
                 let both =
@@ -224,30 +256,37 @@ impl Layout {
                 let both = both.filter(|(one, other)| *one != "null" && *other != "null");
                 both.map(|(one, other)| (one.to_owned(), other.to_owned())).collect()
             };
-            let first = settled.iter().find(|(of, _)| *of == role).map(|(_, first)| first.clone());
+            let first = settled
+                .iter()
+                .find(|(field_role, _)| *field_role == role)
+                .map(|(_, first)| first.clone());
             let Some((first, pairs)) = first.map(|first| (first.clone(), pairs(&first))) else {
                 settled.push((role, name));
                 continue;
             };
-            let is_part = role == Role::Key
-                && [&first, &name].into_iter().all(|name| given.role(name) == Some(Role::Key));
+            let is_part = role == FieldRole::Key
+                && [&first, &name]
+                    .into_iter()
+                    .all(|name| mapping.role(name) == Some(FieldRole::Key));
             if pairs.is_empty() || is_part {
                 settled.push((role, name));
-            } else if !is_left_to_model(role, given) && differ(role, &pairs, is_own(&first, role)) {
-                let item = |name: &str| format!("{}={name}", role.word());
+            } else if !is_left_to_model(role, mapping)
+                && fields_conflict(role, &pairs, is_native(&first, role))
+            {
+                let item = |name: &str| format!("{}={name}", role.option_name());
                 let answer = |name: &str| (String::new(), vec![item(name)]);
                 let mut answers = vec![answer(&first), answer(&name)];
-                if role == Role::Key {
+                if role == FieldRole::Key {
                     answers.push((
                         "a composite key of both fields".to_owned(),
                         vec![item(&first), item(&name)],
                     ));
                 }
-                return Err(Question {
-                    what: format!(
+                return Err(MappingQuestion {
+                    problem: format!(
                         "{} and {} both look like {}",
-                        shown(&first),
-                        shown(&name),
+                        quote_name(&first),
+                        quote_name(&name),
                         role.description()
                     ),
                     answers,
@@ -262,8 +301,8 @@ impl Layout {
 
     /// Ignores an ID field that cannot pair lines, because all IDs are unique or one occurs more
     /// than twice.
-    fn drop_line_numbers(&mut self, sample: &[Record]) {
-        let Some((_, name)) = self.fields.iter().find(|(role, _)| *role == Role::Id).cloned()
+    fn drop_unusable_id_field(&mut self, sample: &[RawRecord]) {
+        let Some((_, name)) = self.fields.iter().find(|(role, _)| *role == FieldRole::Id).cloned()
         else {
             return;
         };
@@ -272,48 +311,59 @@ impl Layout {
             *counts.entry(value).or_default() += 1;
         }
         if counts.values().any(|count| *count > 2) || counts.values().all(|count| *count == 1) {
-            self.fields.retain(|(role, _)| *role != Role::Id);
+            self.fields.retain(|(role, _)| *role != FieldRole::Id);
             self.ignored.push(name);
         }
     }
 
     /// Asks the user about an essential role that is missing, or that an unrecognised field may
     /// have. The proposed option also includes guesses for the other fields.
-    fn ask_for_missing(&self, sample: &[Record], given: &FieldNames) -> Result<(), Question> {
-        let is_txn = |record: &Record| {
-            self.get(record, Role::Value).is_some_and(|value| value.starts_with("[["))
+    fn require_essential_roles(
+        &self,
+        sample: &[RawRecord],
+        mapping: &FieldMapping,
+    ) -> Result<(), MappingQuestion> {
+        let is_txn = |record: &RawRecord| {
+            self.get(record, FieldRole::Value).is_some_and(|value| value.starts_with("[["))
         };
-        let open = self.ignored.iter().filter(|name| given.role(name).is_none());
-        let open: Vec<String> = open.cloned().collect();
-        let lacks_function = !self.has(Role::F) && !sample.iter().any(is_txn);
-        let outcomes = words_of(self.name(Role::Outcome), sample);
-        let outcomes_are_known =
-            outcomes.iter().all(|word| given.stage(word).or_else(|| Stage::of(word)).is_some());
+        let unrecognized = self.ignored.iter().filter(|name| mapping.role(name).is_none());
+        let unrecognized: Vec<String> = unrecognized.cloned().collect();
+        let lacks_function = !self.has(FieldRole::F) && !sample.iter().any(is_txn);
+        let outcomes = field_values(self.name(FieldRole::Outcome), sample);
+        let outcomes_are_known = outcomes
+            .iter()
+            .all(|word| mapping.phase(word).or_else(|| EventPhase::from_synonym(word)).is_some());
         let type_is_known = || {
-            let first = sample.first().and_then(|record| self.get(record, Role::Type)).map(words);
-            first.is_none_or(|word| given.stage(&word).or_else(|| Stage::of(&word)).is_some())
+            let first =
+                sample.first().and_then(|record| self.get(record, FieldRole::Type)).map(unquote);
+            first.is_none_or(|word| {
+                mapping.phase(&word).or_else(|| EventPhase::from_synonym(&word)).is_some()
+            })
         };
-        if open.is_empty() && !lacks_function && type_is_known() && outcomes_are_known {
+        if unrecognized.is_empty() && !lacks_function && type_is_known() && outcomes_are_known {
             return Ok(());
         }
-        let proposal = Proposal::of(self, open, sample, given);
+        let proposal = MappingProposal::guess(self, unrecognized, sample, mapping);
         // An increasing number could be anything, so a time or function guess also needs a fitting
         // name.
-        let matters = |(role, name): &(Role, String)| {
-            !is_left_to_model(*role, given)
-                && (!matches!(role, Role::Time | Role::F) || looks_like(name, *role, sample))
+        let matters = |(role, name): &(FieldRole, String)| {
+            !is_left_to_model(*role, mapping)
+                && (!matches!(role, FieldRole::Time | FieldRole::F)
+                    || resembles_role(name, *role, sample))
         };
-        let values = [Role::Value, Role::Argument, Role::Result];
-        let has = |role: Role| self.has(role) || proposal.field(role).is_some();
+        let values = [FieldRole::Value, FieldRole::Argument, FieldRole::Result];
+        let has = |role: FieldRole| self.has(role) || proposal.field(role).is_some();
         let has_value = values.into_iter().any(has);
-        let asks = |record: &Record| {
-            takes_value(&self.get(record, Role::F).map(words).unwrap_or_default())
+        let needs_value = |record: &RawRecord| {
+            requires_argument(&self.get(record, FieldRole::F).map(unquote).unwrap_or_default())
         };
-        let lacks_value =
-            !has_value && !given.is_verbatim() && !self.has(Role::New) && sample.iter().any(asks);
+        let lacks_value = !has_value
+            && !mapping.is_verbatim()
+            && !self.has(FieldRole::New)
+            && sample.iter().any(needs_value);
         if !lacks_function
             && !lacks_value
-            && proposal.words.is_empty()
+            && proposal.event_types.is_empty()
             && !proposal.fields.iter().any(matters)
         {
             return Ok(());
@@ -322,34 +372,37 @@ impl Layout {
         let looks = proposal
             .fields
             .iter()
-            .map(|(role, name)| format!("{} looks like {}", shown(name), role.description()));
-        let begins = proposal.words.iter().map(|(ours, word)| {
+            .map(|(role, name)| format!("{} looks like {}", quote_name(name), role.description()));
+        let begins = proposal.event_types.iter().map(|(ours, word)| {
             let what = match *ours {
                 "invoke" => "an invocation",
                 "info" => "an unknown outcome",
                 _ => "a successful completion",
             };
-            format!("{} looks like {what}", shown(word))
+            format!("{} looks like {what}", quote_name(word))
         });
         let mut what = looks.chain(begins).collect::<Vec<_>>().join(", ");
-        if lacks_function && proposal.field(Role::F).is_none() {
+        if lacks_function && proposal.field(FieldRole::F).is_none() {
             items.push("f=…".to_owned());
             let also = if what.is_empty() { "" } else { "; " };
             what += &format!(
                 "{also}none of the fields {} gives the operation's function (such as read or \
                  write)",
-                listed(sample)
+                format_field_names(sample)
             );
         }
         if lacks_value {
             items.push("value=…".to_owned());
             let also = if what.is_empty() { "" } else { "; " };
-            what += &format!("{also}none of the fields {} gives the written value", listed(sample));
+            what += &format!(
+                "{also}none of the fields {} gives the written value",
+                format_field_names(sample)
+            );
         }
         let mut answers = vec![(String::new(), items)];
         // Only times and processes are optional; a file cannot be read without types or values.
-        let may_be_ignored = |(role, _): &(Role, String)| {
-            matches!(role, Role::Time | Role::Begin | Role::End | Role::Process)
+        let may_be_ignored = |(role, _): &(FieldRole, String)| {
+            matches!(role, FieldRole::Time | FieldRole::Begin | FieldRole::End | FieldRole::Process)
         };
         let is_optional = !proposal.fields.is_empty() && proposal.fields.iter().all(may_be_ignored);
         if !lacks_function && has_value && is_optional {
@@ -360,19 +413,26 @@ impl Layout {
             };
             answers.push((purpose.to_owned(), ignored.collect()));
         }
-        Err(Question { what, answers })
+        Err(MappingQuestion { problem: what, answers })
     }
 }
 
 /// Returns whether a value role is left to the user's model program, which finds values by itself.
-fn is_left_to_model(role: Role, given: &FieldNames) -> bool {
-    given.is_verbatim()
-        && matches!(role, Role::Value | Role::Argument | Role::Result | Role::Expected | Role::New)
+fn is_left_to_model(role: FieldRole, mapping: &FieldMapping) -> bool {
+    mapping.is_verbatim()
+        && matches!(
+            role,
+            FieldRole::Value
+                | FieldRole::Argument
+                | FieldRole::Result
+                | FieldRole::Expected
+                | FieldRole::New
+        )
 }
 
 /// Formats up to 12 field names of the sample for a message.
-fn listed(sample: &[Record]) -> String {
+fn format_field_names(sample: &[RawRecord]) -> String {
     let names: BTreeSet<String> =
-        sample.iter().flat_map(|record| &record.fields).map(|(name, _)| shown(name)).collect();
+        sample.iter().flat_map(|record| &record.fields).map(|(name, _)| quote_name(name)).collect();
     names.into_iter().take(12).collect::<Vec<_>>().join(", ")
 }

@@ -1,12 +1,12 @@
 //! Parses JSON lines into records on several threads, and passes them to the event collector.
 
-use super::record::Record;
-use super::source::{at, bad_json};
-use super::steps::Steps;
-use crate::formats::text::{Findings, Source};
-use crate::history::CutLine;
-use crate::history::chunks::{self, Chunking, LineReader};
-use crate::history::error::{ReadError, ReadErrorKind};
+use super::events::EventCollector;
+use super::record::RawRecord;
+use super::source::{error_at_line, json_error};
+use crate::formats::text::{ByteSource, ReadDiagnostics};
+use crate::history::TruncatedLine;
+use crate::history::chunks::{self, ChunkOptions, LineConsumer};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
 /// Adds all lines of a file to `collector`, and returns the number of lines.
@@ -14,67 +14,71 @@ use crate::history::read::LINE_BYTES_MAX;
 /// # Errors
 /// Returns the first error in the file.
 pub(super) fn read(
-    source: Source<'_>,
-    steps: &mut Steps<'_>,
-    findings: &Findings,
-    chunking: Chunking,
-) -> Result<u64, ReadError> {
-    let mut lines = Lines { steps, findings, number: 0 };
-    chunks::read(source, &mut lines, chunking)?;
-    Ok(lines.number)
+    source: ByteSource<'_>,
+    collector: &mut EventCollector<'_>,
+    diagnostics: &ReadDiagnostics,
+    chunking: ChunkOptions,
+) -> Result<u64, HistoryReadError> {
+    let mut lines = JsonRecordReader { collector, diagnostics, n_lines: 0 };
+    chunks::read_lines(source, &mut lines, chunking)?;
+    Ok(lines.n_lines)
 }
 
-struct Lines<'l, 's> {
-    steps: &'l mut Steps<'s>,
-    findings: &'l Findings,
-    number: u64,
+struct JsonRecordReader<'l, 's> {
+    collector: &'l mut EventCollector<'s>,
+    diagnostics: &'l ReadDiagnostics,
+    n_lines: u64,
 }
 
-fn text_of(line: &[u8]) -> &[u8] {
+fn strip_line_ending(line: &[u8]) -> &[u8] {
     let text = line.strip_suffix(b"\n").unwrap_or(line);
     text.strip_suffix(b"\r").unwrap_or(text)
 }
 
-impl LineReader for Lines<'_, '_> {
-    type Row = Record;
+impl LineConsumer for JsonRecordReader<'_, '_> {
+    type ParsedLine = RawRecord;
 
-    const LINE_BYTES_USUAL: usize = 120;
+    const TYPICAL_LINE_BYTES: usize = 120;
 
-    fn parse(piece: &[u8], begin: usize) -> Option<(Record, usize)> {
-        let end = begin + memchr::memchr(b'\n', &piece[begin..])? + 1;
-        // The line number is not known yet; `take_rows` supplies it.
-        let record = Record::of_json(text_of(&piece[begin..end]), 0).ok()?;
+    fn parse(chunk: &[u8], begin: usize) -> Option<(RawRecord, usize)> {
+        let end = begin + memchr::memchr(b'\n', &chunk[begin..])? + 1;
+        // The line number is not known yet; `consume_rows` supplies it.
+        let record = RawRecord::from_json(strip_line_ending(&chunk[begin..end]), 0).ok()?;
         Some((record, end))
     }
 
-    fn take_rows(&mut self, _: &[u8], rows: &[Record]) -> Result<(), ReadError> {
+    fn consume_rows(&mut self, _: &[u8], rows: &[RawRecord]) -> Result<(), HistoryReadError> {
         for record in rows {
-            self.number += 1;
-            self.steps.take(record, self.number)?;
+            self.n_lines += 1;
+            self.collector.add_record(record, self.n_lines)?;
         }
         Ok(())
     }
 
-    fn take_line(&mut self, line: &[u8]) -> Result<(), ReadError> {
-        self.number += 1;
+    fn consume_line(&mut self, line: &[u8]) -> Result<(), HistoryReadError> {
+        self.n_lines += 1;
         if line.len() > LINE_BYTES_MAX + 1 {
-            return Err(at(self.number, ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX }));
+            return Err(error_at_line(
+                self.n_lines,
+                ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX },
+            ));
         }
-        let text = text_of(line);
+        let text = strip_line_ending(line);
         if text.trim_ascii().is_empty() {
             return Ok(());
         }
-        match Record::of_json(text, self.number) {
-            Ok(record) => self.steps.take(&record, self.number),
+        match RawRecord::from_json(text, self.n_lines) {
+            Ok(record) => self.collector.add_record(&record, self.n_lines),
             Err(error) if error.is_eof() && line.last() != Some(&b'\n') => {
-                self.findings.cut(CutLine { line: self.number, bytes: text.len() });
+                self.diagnostics
+                    .set_truncated_line(TruncatedLine { line: self.n_lines, bytes: text.len() });
                 Ok(())
             }
-            Err(error) => Err(bad_json(&error, self.number)),
+            Err(error) => Err(json_error(&error, self.n_lines)),
         }
     }
 
-    fn error_at_next(&self, kind: ReadErrorKind) -> ReadError {
-        at(self.number + 1, kind)
+    fn error_at_next_line(&self, kind: ReadErrorKind) -> HistoryReadError {
+        error_at_line(self.n_lines + 1, kind)
     }
 }

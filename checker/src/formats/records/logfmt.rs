@@ -1,28 +1,29 @@
 //! Parses logfmt lines such as `time=1 client=a op=write value="a b"`.
 
-use super::record::Record;
-use super::roles::Role;
-use super::table::json_of;
+use super::record::RawRecord;
+use super::roles::FieldRole;
+use super::table::cell_to_json;
 
 /// Minimum number of fields in an operation line.
 const FIELDS_MIN: usize = 3;
 
 /// Returns whether a file starts with logfmt lines, at least one of which has a function field.
-pub(super) fn is_in(head: &str) -> bool {
+pub(super) fn is_logfmt(head: &str) -> bool {
     let mut lines: Vec<&str> = head.lines().filter(|line| !line.trim().is_empty()).collect();
     // The last line may be truncated.
     if !head.ends_with('\n') && lines.len() > 1 {
         lines.pop();
     }
-    let records: Option<Vec<Record>> = lines.into_iter().map(|line| record(line, 0)).collect();
-    let says_function = |record: &Record| {
-        record.fields.iter().any(|(name, _)| Role::of_field(name) == Some(Role::F))
+    let records: Option<Vec<RawRecord>> =
+        lines.into_iter().map(|line| parse_line(line, 0)).collect();
+    let has_function = |record: &RawRecord| {
+        record.fields.iter().any(|(name, _)| FieldRole::from_field_name(name) == Some(FieldRole::F))
     };
-    records.is_some_and(|records| records.iter().any(says_function))
+    records.is_some_and(|records| records.iter().any(has_function))
 }
 
 /// Parses one logfmt line; `None` if it is malformed or has too few fields.
-pub(super) fn record(line: &str, number: u64) -> Option<Record> {
+pub(super) fn parse_line(line: &str, line_number: u64) -> Option<RawRecord> {
     let mut fields = Vec::new();
     let mut rest = line.trim();
     while !rest.is_empty() {
@@ -44,11 +45,11 @@ pub(super) fn record(line: &str, number: u64) -> Option<Record> {
             return None;
         }
         let cell = &after[..end];
-        let text = if cell.starts_with('"') { Some(cell.to_owned()) } else { json_of(cell) };
+        let text = if cell.starts_with('"') { Some(cell.to_owned()) } else { cell_to_json(cell) };
         fields.extend(text.map(|text| (name.to_owned(), text)));
         rest = after[end..].trim_start();
     }
-    (fields.len() >= FIELDS_MIN).then_some(Record { line: number, fields })
+    (fields.len() >= FIELDS_MIN).then_some(RawRecord { line: line_number, fields })
 }
 
 #[cfg(test)]
@@ -58,13 +59,13 @@ mod tests {
     #[test]
     fn names_with_values_are_a_record() {
         let text = r#"time=1 client=a op=write key= value="a \"b\" c""#;
-        let fields = record(text, 1).unwrap().fields;
-        let told: Vec<String> =
+        let fields = parse_line(text, 1).unwrap().fields;
+        let formatted: Vec<String> =
             fields.iter().map(|(name, value)| format!("{name}:{value}")).collect();
-        assert_eq!(told, ["time:1", r#"client:"a""#, r#"op:"write""#, r#"value:"a \"b\" c""#]);
-        assert!(is_in(&format!("{text}\n{text}\n")));
+        assert_eq!(formatted, ["time:1", r#"client:"a""#, r#"op:"write""#, r#"value:"a \"b\" c""#]);
+        assert!(is_logfmt(&format!("{text}\n{text}\n")));
         for other in ["a=1 b=2\n", "x=1 y=2 z=3\n", "we read a=1 b=2 c=3\n", "op=\"x a=1 b=2\n"] {
-            assert!(!is_in(other), "{other}");
+            assert!(!is_logfmt(other), "{other}");
         }
     }
 }

@@ -20,120 +20,124 @@
 mod calls;
 mod clock;
 mod content;
-mod doubts;
+mod events;
+mod failure_hints;
 mod feed;
 mod functions;
-mod given;
 mod join;
 mod layout;
 mod lines;
 mod logfmt;
+mod mapping;
 mod possible_key;
 mod proposal;
 mod question;
 mod record;
 mod roles;
 mod source;
-mod steps;
+mod synonyms;
 mod table;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use std::collections::BTreeSet;
 use std::io::Cursor;
 
-use self::clock::Stamp;
-use self::functions::Functions;
-pub use self::given::FieldNames;
-use self::layout::Layout;
-use self::possible_key::possible_key;
-use self::record::{Record, words};
-use self::roles::Role;
-pub(super) use self::source::Writing;
-use self::steps::Steps;
-use super::interpret::PossibleKey;
+use self::clock::RawTimestamp;
+use self::events::EventCollector;
+use self::functions::FunctionMap;
+use self::layout::FieldLayout;
+pub use self::mapping::FieldMapping;
+use self::possible_key::find_possible_key;
+use self::record::{RawRecord, unquote};
+use self::roles::FieldRole;
+pub(super) use self::source::RecordSyntax;
+use super::interpret::PossibleKeyField;
 use super::normalize::is_batch_read;
-use super::rename::Renames;
-use super::text::{Findings, Source};
+use super::rename::FieldRenames;
+use super::text::{ByteSource, ReadDiagnostics};
 use crate::history::History;
-use crate::history::chunks::Chunking;
-use crate::history::error::ReadError;
+use crate::history::chunks::ChunkOptions;
+use crate::history::error::HistoryReadError;
 use crate::history::line::EVENT_FIELDS;
-use crate::history::pairing::ACTORS;
+use crate::history::pairing::NON_CLIENT_PROCESSES;
 
 /// Returns whether Squall has a function of exactly this name.
-pub(crate) fn is_function(name: &str) -> bool {
-    words::FUNCTIONS.contains(&name)
+pub(crate) fn is_known_function(name: &str) -> bool {
+    synonyms::FUNCTIONS.contains(&name)
 }
 
 /// Returns whether a function only observes its object.
-pub(super) fn is_observer(name: &str) -> bool {
+pub(super) fn is_read_only(name: &str) -> bool {
     matches!(name, "read" | "get" | "contains" | "poll") || is_batch_read(name)
 }
 
 /// Maps the function names that a fast reader found to Squall's names; `None` if one is ambiguous.
-pub(super) fn translate_functions(names: &[&str], given: &FieldNames) -> Option<Vec<String>> {
+pub(super) fn translate_functions(names: &[&str], mapping: &FieldMapping) -> Option<Vec<String>> {
     let functions =
-        Functions::of(names.iter().map(|&name| name.to_owned()), given, |_| false).ok()?;
+        FunctionMap::resolve(names.iter().map(|&name| name.to_owned()), mapping, |_| false).ok()?;
     Some(names.iter().map(|name| functions.get(name).unwrap_or(name).to_owned()).collect())
 }
 
 /// Converts JSON text to a name: a string loses its quotes and any leading colon.
-pub(super) fn name_of(json: &str) -> String {
-    words(json)
+pub(super) fn json_to_name(json: &str) -> String {
+    unquote(json)
 }
 
 /// The first records of a file, from which its layout is inferred.
-pub(super) struct Sample {
-    writing: Writing,
-    records: Vec<Record>,
+pub(super) struct RecordSample {
+    syntax: RecordSyntax,
+    records: Vec<RawRecord>,
 }
 
-impl Sample {
+impl RecordSample {
     /// Parses the records in `head`, which may end in the middle of a record.
-    pub(super) fn of(writing: Writing, head: &[u8], given: &FieldNames) -> Sample {
+    pub(super) fn from_head(
+        syntax: RecordSyntax,
+        head: &[u8],
+        mapping: &FieldMapping,
+    ) -> RecordSample {
         let mut records = Vec::new();
-        let mut take = |record: Record| {
-            records.push(record.with_nested(given).into_owned());
+        let mut collect = |record: RawRecord| {
+            records.push(record.flatten_mapped_objects(mapping).into_owned());
             Ok(())
         };
         // Errors are ignored here; they are reported when the whole file is read.
         let source = Box::new(Cursor::new(head.to_vec()));
-        drop(writing.each(source, &Findings::default(), &mut take));
-        records.retain(|record| !is_of_actor(record) && !feed::is_feed(record, given));
-        Sample { writing, records }
+        drop(syntax.for_each_record(source, &ReadDiagnostics::default(), &mut collect));
+        records.retain(|record| !is_non_client_record(record) && !feed::is_feed(record, mapping));
+        RecordSample { syntax, records }
     }
 
     /// Returns whether a fast reader understands every name and timestamp in the sample.
-    pub(super) fn is_own(&self, given: &FieldNames) -> bool {
+    pub(super) fn suits_fast_reader(&self, mapping: &FieldMapping) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
-        if self.needs_own_reader() {
+        if self.needs_fast_reader() {
             return true;
         }
         let lists_keys =
-            |record: &Record| record.get("key").is_some_and(|key| key.starts_with('['));
-        if self.writing == Writing::Json && self.records.iter().any(lists_keys) {
+            |record: &RawRecord| record.get("key").is_some_and(|key| key.starts_with('['));
+        if self.syntax == RecordSyntax::Json && self.records.iter().any(lists_keys) {
             return false;
         }
-        match self.writing {
-            Writing::Table(_) | Writing::Logfmt | Writing::Calls => false,
-            Writing::Json | Writing::Edn if self.has_possible_key(given) => false,
-            Writing::Json if has("inv") => {
-                self.records.iter().all(is_own_row) && self.has_own_functions(given)
+        match self.syntax {
+            RecordSyntax::Table(_) | RecordSyntax::Logfmt | RecordSyntax::Calls => false,
+            RecordSyntax::Json | RecordSyntax::Edn if self.has_possible_key(mapping) => false,
+            RecordSyntax::Json if has("inv") => {
+                self.records.iter().all(is_native_row) && self.has_native_functions(mapping)
             }
-            _ => self.has_own_events(given) && self.has_own_functions(given),
+            _ => self.has_native_events(mapping) && self.has_native_functions(mapping),
         }
     }
 
     /// Returns whether the general reader cannot handle the file: it has no records, or comes from
     /// etcd's tests.
-    pub(super) fn needs_own_reader(&self) -> bool {
+    pub(super) fn needs_fast_reader(&self) -> bool {
         self.records.is_empty() || self.records.iter().any(|it| it.get("Input.Type").is_some())
     }
 
     /// Returns whether every old name occurs and no new name collides with another field.
-    pub(super) fn can_take(&self, renames: &Renames) -> bool {
+    pub(super) fn can_apply_renames(&self, renames: &FieldRenames) -> bool {
         let has = |name: &str| self.records.iter().any(|record| record.get(name).is_some());
         let is_renamed = |name: &str| renames.names.iter().any(|(old, _)| old == name);
         // The fast readers accept only strings and integers as keys, nodes and processes.
@@ -148,24 +152,24 @@ impl Sample {
         })
     }
 
-    fn has_possible_key(&self, given: &FieldNames) -> bool {
+    fn has_possible_key(&self, mapping: &FieldMapping) -> bool {
         !self.has_tuples()
-            && Layout::of(&self.records, given)
-                .is_ok_and(|layout| possible_key(&layout, given, &self.records).is_some())
+            && FieldLayout::infer(&self.records, mapping)
+                .is_ok_and(|layout| find_possible_key(&layout, mapping, &self.records).is_some())
     }
 
     /// Returns whether values may be `[key value]` tuples, as in Jepsen's independent-key
     /// histories.
     fn has_tuples(&self) -> bool {
-        let is_pair = |record: &Record| {
-            record.get("f").map(words).is_some_and(|f| f != "cas")
+        let is_pair = |record: &RawRecord| {
+            record.get("f").map(unquote).is_some_and(|f| f != "cas")
                 && record.get("value").is_some_and(|value| value.starts_with('['))
         };
-        self.writing == Writing::Edn && self.records.iter().any(is_pair)
+        self.syntax == RecordSyntax::Edn && self.records.iter().any(is_pair)
     }
 
-    fn has_own_events(&self, given: &FieldNames) -> bool {
-        let is_known = |record: &Record| {
+    fn has_native_events(&self, mapping: &FieldMapping) -> bool {
+        let is_known = |record: &RawRecord| {
             record.get("value").is_none_or(|value| !value.starts_with("[["))
                 && record.fields.iter().all(|(name, _)| EVENT_FIELDS.contains(&name.as_str()))
         };
@@ -173,22 +177,23 @@ impl Sample {
         if self.records.iter().all(|record| is_known(record) && record.get("f").is_none()) {
             return true;
         }
-        let begins = |record: &Record| {
-            record.get("type").map(words).is_some_and(|kind| kind == "invoke" || kind == "info")
+        let begins = |record: &RawRecord| {
+            record.get("type").map(unquote).is_some_and(|kind| kind == "invoke" || kind == "info")
         };
         // In EDN without processes, completions are matched to invocations by function.
-        let may_be_nameless = self.writing == Writing::Edn;
-        let is_own = |record: &Record| {
-            is_own_event(record) && (may_be_nameless || record.get("process").is_some())
+        let may_be_nameless = self.syntax == RecordSyntax::Edn;
+        let is_native = |record: &RawRecord| {
+            is_native_event(record) && (may_be_nameless || record.get("process").is_some())
         };
         // Only the general reader can combine the two values of a `cas` from separate fields.
-        let has_pairs = |layout: &Layout| {
+        let has_pairs = |layout: &FieldLayout| {
             let mut conditional =
-                self.records.iter().filter(|it| layout.get(it, Role::Expected).is_some());
-            conditional.all(|record| record.get("f").map(words).as_deref() != Some("cas"))
+                self.records.iter().filter(|it| layout.get(it, FieldRole::Expected).is_some());
+            conditional.all(|record| record.get("f").map(unquote).as_deref() != Some("cas"))
         };
-        Layout::of(&self.records, given).is_ok_and(|layout| layout.is_own() && has_pairs(&layout))
-            && self.records.iter().all(is_own)
+        FieldLayout::infer(&self.records, mapping)
+            .is_ok_and(|layout| layout.is_native() && has_pairs(&layout))
+            && self.records.iter().all(is_native)
             && self.records.iter().any(begins)
             && !self.has_reused_processes()
     }
@@ -203,7 +208,7 @@ impl Sample {
             else {
                 return false;
             };
-            match record.get("type").map(words).as_deref() {
+            match record.get("type").map(unquote).as_deref() {
                 Some("invoke") => {
                     open.insert(process);
                     return retired.contains(process);
@@ -215,66 +220,71 @@ impl Sample {
         })
     }
 
-    fn has_own_functions(&self, given: &FieldNames) -> bool {
+    fn has_native_functions(&self, mapping: &FieldMapping) -> bool {
         let names: BTreeSet<String> =
-            self.records.iter().filter_map(|record| record.get("f")).map(words).collect();
-        let names = names.into_iter().filter(|name| !given.ignores(name));
-        let functions = Functions::of(names, given, |_| false);
+            self.records.iter().filter_map(|record| record.get("f")).map(unquote).collect();
+        let names = names.into_iter().filter(|name| !mapping.ignores(name));
+        let functions = FunctionMap::resolve(names, mapping, |_| false);
         // The fast EDN reader would treat the file as Porcupine's format, which has no absent keys.
         let has_deletes =
-            |it: &Functions| self.writing == Writing::Edn && it.get("delete").is_some();
-        functions.is_ok_and(|functions| !functions.rename() && !has_deletes(&functions))
+            |it: &FunctionMap| self.syntax == RecordSyntax::Edn && it.get("delete").is_some();
+        functions.is_ok_and(|functions| !functions.has_renames() && !has_deletes(&functions))
     }
 }
 
-fn is_of_actor(record: &Record) -> bool {
-    record.get("process").map(words).is_some_and(|name| ACTORS.contains(&name.as_str()))
+fn is_non_client_record(record: &RawRecord) -> bool {
+    record
+        .get("process")
+        .map(unquote)
+        .is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name.as_str()))
 }
 
 /// Returns whether a record spells its time and type as Squall's event format does, valid or not.
-fn is_own_event(record: &Record) -> bool {
+fn is_native_event(record: &RawRecord) -> bool {
     // A string that is no timestamp goes to the general reader, whose error names the field.
     let is_time = |value: &str| {
         matches!(value, "null" | "-1")
             || value.parse::<u64>().is_ok()
-            || Stamp::of(value).is_none() && !value.starts_with('"')
+            || RawTimestamp::parse(value).is_none() && !value.starts_with('"')
     };
-    let is_type = |value: &str| matches!(words(value).as_str(), "invoke" | "ok" | "fail" | "info");
+    let is_type =
+        |value: &str| matches!(unquote(value).as_str(), "invoke" | "ok" | "fail" | "info");
     record.get("time").is_none_or(is_time) && record.get("type").is_none_or(is_type)
 }
 
-fn is_own_row(record: &Record) -> bool {
+fn is_native_row(record: &RawRecord) -> bool {
     let is_time = |value: &str| {
-        matches!(value, "null" | "-1") || value.parse::<u64>().is_ok() || Stamp::of(value).is_none()
+        matches!(value, "null" | "-1")
+            || value.parse::<u64>().is_ok()
+            || RawTimestamp::parse(value).is_none()
     };
     let names = ["proc", "f", "key", "arg", "res", "inv", "ret"];
     let has = |name: &str| record.get(name).is_some();
-    record
-        .fields
-        .iter()
-        .all(|(name, _)| names.contains(&name.as_str()) || Role::of_field(name).is_none())
-        && ["proc", "f", "inv"].into_iter().all(has)
+    record.fields.iter().all(|(name, _)| {
+        names.contains(&name.as_str()) || FieldRole::from_field_name(name).is_none()
+    }) && ["proc", "f", "inv"].into_iter().all(has)
         && ["inv", "ret"].into_iter().all(|name| record.get(name).is_none_or(is_time))
 }
 
 /// Maps the function names in these records to Squall's functions.
-fn functions_of(
-    records: &[Record],
-    layout: &Layout,
-    given: &FieldNames,
-) -> Result<Functions, question::Question> {
-    let name =
-        |record: &Record| layout.get(record, Role::F).filter(|name| *name != "null").map(words);
-    let names = records.iter().filter_map(name).filter(|name| !given.ignores(name));
+fn resolve_functions(
+    records: &[RawRecord],
+    layout: &FieldLayout,
+    mapping: &FieldMapping,
+) -> Result<FunctionMap, question::MappingQuestion> {
+    let name = |record: &RawRecord| {
+        layout.get(record, FieldRole::F).filter(|name| *name != "null").map(unquote)
+    };
+    let names = records.iter().filter_map(name).filter(|name| !mapping.ignores(name));
     let names: BTreeSet<String> = names.collect();
-    let sees_lists = |function: &str| {
-        let of = records.iter().filter(|record| name(record).as_deref() == Some(function));
-        let mut seen = of.filter_map(|record| {
-            layout.get(record, Role::Result).or_else(|| layout.get(record, Role::Value))
+    let returns_lists = |function: &str| {
+        let calls = records.iter().filter(|record| name(record).as_deref() == Some(function));
+        let mut seen = calls.filter_map(|record| {
+            layout.get(record, FieldRole::Result).or_else(|| layout.get(record, FieldRole::Value))
         });
         seen.any(|value| value.starts_with('['))
     };
-    Functions::of(names.into_iter(), given, sees_lists)
+    FunctionMap::resolve(names.into_iter(), mapping, returns_lists)
 }
 
 /// Reads a whole file, with the layout inferred from `sample`.
@@ -282,49 +292,54 @@ fn functions_of(
 /// # Errors
 /// Reports the malformed line, or the `--fields` option that would resolve an ambiguity.
 pub(super) fn read(
-    source: Source<'_>,
-    sample: &Sample,
-    given: &FieldNames,
-    findings: &Findings,
-    chunking: Chunking,
-) -> Result<History, ReadError> {
-    let mut layout =
-        Layout::of(&sample.records, given).map_err(|question| question.asked(None, given))?;
+    source: ByteSource<'_>,
+    sample: &RecordSample,
+    mapping: &FieldMapping,
+    diagnostics: &ReadDiagnostics,
+    chunking: ChunkOptions,
+) -> Result<History, HistoryReadError> {
+    let mut layout = FieldLayout::infer(&sample.records, mapping)
+        .map_err(|question| question.into_error(None, mapping))?;
     if !sample.has_tuples()
-        && !given.is_verbatim()
-        && let Some(name) = possible_key(&layout, given, &sample.records)
+        && !mapping.is_verbatim()
+        && let Some(name) = find_possible_key(&layout, mapping, &sample.records)
     {
-        let others = layout.names(Role::Key).map(str::to_owned).collect();
-        layout.take_key(&name);
-        findings.open(|open| open.possible_key = Some(PossibleKey { name, others }));
+        let others = layout.names(FieldRole::Key).map(str::to_owned).collect();
+        layout.add_key_field(&name);
+        diagnostics.update_ambiguities(|ambiguities| {
+            ambiguities.possible_key = Some(PossibleKeyField { name, key_fields: others })
+        });
     }
-    let functions = functions_of(&sample.records, &layout, given)
-        .map_err(|question| question.asked(None, given))?;
-    if sample.writing == Writing::Calls {
-        findings.note("read as transactions in the form `r(key,value,session,transaction)`");
+    let functions = resolve_functions(&sample.records, &layout, mapping)
+        .map_err(|question| question.into_error(None, mapping))?;
+    if sample.syntax == RecordSyntax::Calls {
+        diagnostics.add_note("read as transactions in the form `r(key,value,session,transaction)`");
     }
-    let is_table = matches!(sample.writing, Writing::Table(_) | Writing::Logfmt);
-    let doubts = doubts::doubts(&layout, given, &sample.records);
-    let mut steps = Steps::new(layout.clone(), functions, given, findings, is_table, doubts);
-    let lines = match &sample.writing {
-        Writing::Json => lines::read(source, &mut steps, findings, chunking)?,
-        Writing::Edn => {
+    let is_table = matches!(sample.syntax, RecordSyntax::Table(_) | RecordSyntax::Logfmt);
+    let doubts = failure_hints::find_failure_hints(&layout, mapping, &sample.records);
+    let mut collector =
+        EventCollector::new(layout.clone(), functions, mapping, diagnostics, is_table, doubts);
+    let lines = match &sample.syntax {
+        RecordSyntax::Json => lines::read(source, &mut collector, diagnostics, chunking)?,
+        RecordSyntax::Edn => {
             // Extra fields are indexed by line, so maps on the same line each get their own number.
             let mut line = 0;
-            Writing::Edn.each(source, findings, &mut |record| {
+            RecordSyntax::Edn.for_each_record(source, diagnostics, &mut |record| {
                 line = record.line.max(line + 1);
-                steps.take(&record, line)
+                collector.add_record(&record, line)
             })?
         }
-        other => other.each(source, findings, &mut |record| steps.take(&record, record.line))?,
+        other => other.for_each_record(source, diagnostics, &mut |record| {
+            collector.add_record(&record, record.line)
+        })?,
     };
-    steps.extra_fields.status_names =
-        steps.layout.names(Role::Outcome).map(str::to_owned).collect();
-    let doubted = std::mem::take(&mut steps.doubted);
-    findings.open(|open| {
-        open.doubted = doubted;
-        open.has_translated_functions = true;
-        open.lacks_processes = !layout.has(Role::Process);
+    collector.extra_fields.status_names =
+        collector.layout.names(FieldRole::Outcome).map(str::to_owned).collect();
+    let doubted = std::mem::take(&mut collector.possible_failures);
+    diagnostics.update_ambiguities(|ambiguities| {
+        ambiguities.possible_failures = doubted;
+        ambiguities.has_translated_functions = true;
+        ambiguities.lacks_processes = !layout.has(FieldRole::Process);
     });
-    join::history(steps, &layout, lines, findings)
+    join::build_history(collector, &layout, lines, diagnostics)
 }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::given::FieldNames;
-use super::layout::Layout;
-use super::record::{Record, words};
-use super::roles::{Role, plain};
-use super::words::Stage;
+use super::layout::FieldLayout;
+use super::mapping::FieldMapping;
+use super::record::{RawRecord, unquote};
+use super::roles::{FieldRole, normalize_name};
+use super::synonyms::EventPhase;
 
 /// Substrings of field names that describe the request, the client or the log line, not the key.
-const OF_OTHERS: [&str; 20] = [
+const METADATA_NAMES: [&str; 20] = [
     "latency", "duration", "elapsed", "attempt", "retry", "retries", "version", "revision", "seq",
     "offset", "level", "logger", "message", "comment", "trace", "span", "region", "zone",
     "address", "port",
@@ -18,23 +18,25 @@ const OF_OTHERS: [&str; 20] = [
 
 /// Returns the field that may be the key or part of it. Every invocation must have the field, a
 /// completion must repeat or omit it, and some operations must share a value.
-pub(super) fn possible_key(
-    layout: &Layout,
-    given: &FieldNames,
-    sample: &[Record],
+pub(super) fn find_possible_key(
+    layout: &FieldLayout,
+    mapping: &FieldMapping,
+    sample: &[RawRecord],
 ) -> Option<String> {
-    let is_txn = |record: &Record| {
-        layout.get(record, Role::Value).is_some_and(|value| value.starts_with("[["))
+    let is_txn = |record: &RawRecord| {
+        layout.get(record, FieldRole::Value).is_some_and(|value| value.starts_with("[["))
     };
     if layout.ignored.is_empty() || sample.iter().any(is_txn) {
         return None;
     }
-    let mut open = layout.ignored.iter().filter(|name| given.role(name).is_none());
-    open.find(|name| may_be_key(name, layout, sample) && splits_keys(name, layout, sample)).cloned()
+    let mut unrecognized = layout.ignored.iter().filter(|name| mapping.role(name).is_none());
+    unrecognized
+        .find(|name| may_be_key(name, layout, sample) && splits_keys(name, layout, sample))
+        .cloned()
 }
 
 /// Returns whether operations on the same key have different values in this field.
-fn splits_keys(name: &str, layout: &Layout, sample: &[Record]) -> bool {
+fn splits_keys(name: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
     let mut seen: BTreeMap<String, &str> = BTreeMap::new();
     sample.iter().any(|record| {
         let Some(value) = record.get(name) else { return false };
@@ -44,23 +46,23 @@ fn splits_keys(name: &str, layout: &Layout, sample: &[Record]) -> bool {
 }
 
 /// Returns whether a field name describes the request, the client or the log line.
-pub(super) fn speaks_of_others(name: &str) -> bool {
-    let plain = plain(name.rsplit('.').next().unwrap_or(name));
-    OF_OTHERS.iter().any(|other| plain.contains(other))
+pub(super) fn is_metadata_name(name: &str) -> bool {
+    let plain = normalize_name(name.rsplit('.').next().unwrap_or(name));
+    METADATA_NAMES.iter().any(|other| plain.contains(other))
 }
 
-fn may_be_key(name: &str, layout: &Layout, sample: &[Record]) -> bool {
-    if speaks_of_others(name) {
+fn may_be_key(name: &str, layout: &FieldLayout, sample: &[RawRecord]) -> bool {
+    if is_metadata_name(name) {
         return false;
     }
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     // The field's value in each process's latest invocation.
-    let mut named: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut last_values: BTreeMap<&str, &str> = BTreeMap::new();
     for record in sample {
-        let process = layout.get(record, Role::Process).unwrap_or_default();
+        let process = layout.get(record, FieldRole::Process).unwrap_or_default();
         let Some(value) = record.get(name).filter(|value| *value != "null") else {
             // A completion may omit the value that its invocation had.
-            if named.contains_key(process) && layout.has(Role::Type) {
+            if last_values.contains_key(process) && layout.has(FieldRole::Type) {
                 continue;
             }
             return false;
@@ -69,14 +71,17 @@ fn may_be_key(name: &str, layout: &Layout, sample: &[Record]) -> bool {
         if !is_name {
             return false;
         }
-        let stage = layout.get(record, Role::Type).map(words).and_then(|word| Stage::of(&word));
-        if matches!(stage, Some(Stage::Returned | Stage::Ended(_))) {
-            if named.get(process).is_some_and(|named| *named != value) {
+        let stage = layout
+            .get(record, FieldRole::Type)
+            .map(unquote)
+            .and_then(|word| EventPhase::from_synonym(&word));
+        if matches!(stage, Some(EventPhase::Returned | EventPhase::Completed(_))) {
+            if last_values.get(process).is_some_and(|last_values| *last_values != value) {
                 return false;
             }
             continue;
         }
-        named.insert(process, value);
+        last_values.insert(process, value);
         *counts.entry(value).or_default() += 1;
     }
     counts.len() > 1 && counts.len() < counts.values().sum()
@@ -86,21 +91,25 @@ fn may_be_key(name: &str, layout: &Layout, sample: &[Record]) -> bool {
 mod tests {
     use super::*;
 
-    fn found(lines: &[&str]) -> Option<String> {
+    fn detect(lines: &[&str]) -> Option<String> {
         let records = lines
             .iter()
             .zip(1..)
-            .map(|(line, number)| Record::of_json(line.as_bytes(), number).expect("a record"));
-        let records: Vec<Record> = records.collect();
-        let given = FieldNames::default();
-        possible_key(&Layout::of(&records, &given).expect("a layout"), &given, &records)
+            .map(|(line, number)| RawRecord::from_json(line.as_bytes(), number).expect("a record"));
+        let records: Vec<RawRecord> = records.collect();
+        let mapping = FieldMapping::default();
+        find_possible_key(
+            &FieldLayout::infer(&records, &mapping).expect("a layout"),
+            &mapping,
+            &records,
+        )
     }
 
-    fn lines(fields: [&str; 6]) -> Vec<String> {
-        let line = |(place, field): (usize, &&str)| {
-            let kind = ["invoke", "ok"][place % 2];
+    fn event_lines(fields: [&str; 6]) -> Vec<String> {
+        let line = |(index, field): (usize, &&str)| {
+            let kind = ["invoke", "ok"][index % 2];
             format!(
-                r#"{{"time":{place},"type":"{kind}","process":0,"f":"write","value":{place}{field}}}"#
+                r#"{{"time":{index},"type":"{kind}","process":0,"f":"write","value":{index}{field}}}"#
             )
         };
         fields.iter().enumerate().map(line).collect()
@@ -108,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_field_that_operations_share_may_be_the_key() {
-        let found = |fields| found(&lines(fields).iter().map(String::as_str).collect::<Vec<_>>());
+        let found =
+            |fields| detect(&event_lines(fields).iter().map(String::as_str).collect::<Vec<_>>());
         let (tea, rum) = (r#","sku":"tea""#, r#","sku":"rum""#);
         assert_eq!(found([tea, tea, rum, rum, tea, tea]).as_deref(), Some("sku"));
         assert_eq!(found([tea, "", rum, "", tea, ""]).as_deref(), Some("sku"));

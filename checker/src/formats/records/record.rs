@@ -4,17 +4,17 @@ use std::borrow::Cow;
 
 use serde_json::value::RawValue;
 
-use super::given::FieldNames;
-use super::roles::{Role, holder_side, plain};
-use crate::formats::edn::Form;
-use crate::formats::edn::json::json_of;
-use crate::formats::keys::name_of;
-use crate::formats::text::whole;
+use super::mapping::FieldMapping;
+use super::roles::{FieldRole, envelope_role, normalize_name};
+use crate::formats::edn::EdnForm;
+use crate::formats::edn::json::form_to_json;
+use crate::formats::keys::key_to_name;
+use crate::formats::text::float_to_integer;
 use crate::history::extra_fields::object_fields;
 
 /// The fields of one input line or EDN map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct RawRecord {
     /// Line number, starting at 1.
     pub(super) line: u64,
     /// Field names and their values as JSON text, in file order. Members of a flattened envelope
@@ -23,19 +23,22 @@ pub(super) struct Record {
 }
 
 /// Parses a JSON object into its fields, in order.
-fn fields_of(json: &[u8]) -> serde_json::Result<Vec<(String, &RawValue)>> {
+fn parse_fields(json: &[u8]) -> serde_json::Result<Vec<(String, &RawValue)>> {
     let fields = object_fields(json)?.into_iter();
     Ok(fields.map(|(name, value)| (name.0.into_owned(), value)).collect())
 }
 
 /// The fields of a Porcupine event. `value` is the input of a call or the output of a return.
-const PORCUPINE: [&str; 4] = ["clientid", "kind", "value", "id"];
+const PORCUPINE_EVENT_FIELDS: [&str; 4] = ["clientid", "kind", "value", "id"];
 
 /// Rewrites a Porcupine event's kind to `call` or `return`, and renames its value to `Input` or
 /// `Output`.
-fn name_sides(fields: &mut [(String, &RawValue)]) {
-    let place = |wanted: &str| fields.iter().position(|(name, _)| plain(name) == wanted);
-    let [Some(_), Some(kind), Some(value), Some(_)] = PORCUPINE.map(place) else { return };
+fn rewrite_porcupine_event(fields: &mut [(String, &RawValue)]) {
+    let position =
+        |wanted: &str| fields.iter().position(|(name, _)| normalize_name(name) == wanted);
+    let [Some(_), Some(kind), Some(value), Some(_)] = PORCUPINE_EVENT_FIELDS.map(position) else {
+        return;
+    };
     let [word, side] = match fields[kind].1.get() {
         "false" | "0" => [r#""call""#, "Input"],
         "true" | "1" => [r#""return""#, "Output"],
@@ -47,59 +50,59 @@ fn name_sides(fields: &mut [(String, &RawValue)]) {
     }
 }
 
-impl Record {
+impl RawRecord {
     /// Parses a line that holds one JSON object.
-    pub(super) fn of_json(text: &[u8], line: u64) -> Result<Record, serde_json::Error> {
-        let mut fields = fields_of(text)?;
-        if fields.len() == PORCUPINE.len() {
-            name_sides(&mut fields);
+    pub(super) fn from_json(text: &[u8], line: u64) -> Result<RawRecord, serde_json::Error> {
+        let mut fields = parse_fields(text)?;
+        if fields.len() == PORCUPINE_EVENT_FIELDS.len() {
+            rewrite_porcupine_event(&mut fields);
         }
-        let mut record = Record { line, fields: Vec::with_capacity(fields.len()) };
+        let mut record = RawRecord { line, fields: Vec::with_capacity(fields.len()) };
         for (name, value) in fields {
-            record.take(name, value.get(), 0);
+            record.push_field(name, value.get(), 0);
         }
         Ok(record)
     }
 
     /// Converts an EDN map; `None` for any other form.
-    pub(super) fn of_edn(form: Form, line: u64) -> Option<Record> {
-        let Form::Map(pairs) = form.untagged() else { return None };
-        let mut record = Record { line, fields: Vec::with_capacity(pairs.len()) };
+    pub(super) fn from_edn(form: EdnForm, line: u64) -> Option<RawRecord> {
+        let EdnForm::Map(pairs) = form.untagged() else { return None };
+        let mut record = RawRecord { line, fields: Vec::with_capacity(pairs.len()) };
         for (name, value) in pairs {
             let name = match name {
-                Form::Keyword(name) | Form::Text(name) | Form::Symbol(name) => name,
+                EdnForm::Keyword(name) | EdnForm::Text(name) | EdnForm::Symbol(name) => name,
                 other => other.to_string(),
             };
-            let role = Role::of_field(&name);
+            let role = FieldRole::from_field_name(&name);
             // Keys get their plain names, so `:k3` becomes `k3`.
             let value = match value.untagged() {
-                Form::Nil => "null".to_owned(),
-                keys @ (Form::Vector(_) | Form::List(_)) if role == Some(Role::Key) => {
-                    json_of(&keys)
+                EdnForm::Nil => "null".to_owned(),
+                keys @ (EdnForm::Vector(_) | EdnForm::List(_)) if role == Some(FieldRole::Key) => {
+                    form_to_json(&keys)
                 }
-                key if role == Some(Role::Key) => {
-                    serde_json::Value::from(name_of(&key)).to_string()
+                key if role == Some(FieldRole::Key) => {
+                    serde_json::Value::from(key_to_name(&key)).to_string()
                 }
                 // A float outside the value field, such as a timestamp, stays a plain number.
-                Form::Float(number) if role != Some(Role::Value) => format!("{number:?}"),
-                value => json_of(&value),
+                EdnForm::Float(number) if role != Some(FieldRole::Value) => format!("{number:?}"),
+                value => form_to_json(&value),
             };
-            record.take(name, &value, 0);
+            record.push_field(name, &value, 0);
         }
         Some(record)
     }
 
     /// Adds a field. An envelope object such as `data` is flattened into its members.
-    fn take(&mut self, name: String, value: &str, depth: usize) {
+    fn push_field(&mut self, name: String, value: &str, depth: usize) {
         if value.starts_with('{')
             && depth < 2
-            && holder_side(&name).is_some()
-            && let Ok(inner) = fields_of(value.as_bytes())
-            && inner.iter().any(|(inner, _)| Role::of_field(inner).is_some())
+            && envelope_role(&name).is_some()
+            && let Ok(inner) = parse_fields(value.as_bytes())
+            && inner.iter().any(|(inner, _)| FieldRole::from_field_name(inner).is_some())
         {
             for (inner, value) in inner {
                 let inner = inner.strip_prefix(':').unwrap_or(&inner);
-                self.take(format!("{name}.{inner}"), value.get(), depth + 1);
+                self.push_field(format!("{name}.{inner}"), value.get(), depth + 1);
             }
             return;
         }
@@ -108,13 +111,13 @@ impl Record {
 
     /// Returns the record with each object flattened whose members the mapping names, as in
     /// `data.step`.
-    pub(super) fn with_nested(&self, given: &FieldNames) -> Cow<'_, Record> {
+    pub(super) fn flatten_mapped_objects(&self, mapping: &FieldMapping) -> Cow<'_, RawRecord> {
         let mut record = Cow::Borrowed(self);
-        for path in given.field_names() {
+        for path in mapping.field_names() {
             for (dot, _) in path.match_indices('.') {
                 let is_outer = |(name, _): &(String, String)| *name == path[..dot];
                 let Some(index) = record.fields.iter().position(is_outer) else { continue };
-                let Ok(inner) = fields_of(record.fields[index].1.as_bytes()) else { continue };
+                let Ok(inner) = parse_fields(record.fields[index].1.as_bytes()) else { continue };
                 let opened = |(name, value): (String, &RawValue)| {
                     let name = name.strip_prefix(':').unwrap_or(&name);
                     (format!("{}.{name}", &path[..dot]), value.get().to_owned())
@@ -133,7 +136,7 @@ impl Record {
 }
 
 /// Converts JSON text to plain text: a string loses its quotes, and a keyword its colon.
-pub(super) fn words(json: &str) -> String {
+pub(super) fn unquote(json: &str) -> String {
     // Fast path for strings without escapes and for plain integers.
     let is_plain = |byte: u8| !matches!(byte, b'"' | b'\\' | 0..b' ');
     match json.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
@@ -143,7 +146,7 @@ pub(super) fn words(json: &str) -> String {
         None if json.bytes().all(|byte| byte.is_ascii_digit()) => return json.to_owned(),
         _ => {}
     }
-    if let Some(integer) = whole(json.as_bytes()) {
+    if let Some(integer) = float_to_integer(json.as_bytes()) {
         return integer;
     }
     let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
@@ -156,16 +159,16 @@ mod tests {
 
     #[test]
     fn an_object_that_holds_fields_is_opened_and_a_value_is_not() {
-        let of = |text: &str| {
-            let record = Record::of_json(text.as_bytes(), 1).unwrap();
+        let fields = |text: &str| {
+            let record = RawRecord::from_json(text.as_bytes(), 1).unwrap();
             record.fields.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>()
         };
         assert_eq!(
-            of(r#"{"proc":1,"data":{"op":"w","value":3}}"#),
+            fields(r#"{"proc":1,"data":{"op":"w","value":3}}"#),
             ["proc=1", "data.op=\"w\"", "data.value=3"]
         );
         assert_eq!(
-            of(r#"{"value":{"op":1},"data":{"a":1}}"#),
+            fields(r#"{"value":{"op":1},"data":{"a":1}}"#),
             ["value={\"op\":1}", "data={\"a\":1}"]
         );
     }

@@ -5,7 +5,7 @@
 
 /// The meaning of a field in a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Role {
+pub(super) enum FieldRole {
     Time,
     Type,
     Process,
@@ -32,32 +32,32 @@ pub(super) enum Role {
 }
 
 /// The name of each role in `--fields`.
-const TYPED: [(&str, Role); 19] = [
-    ("time", Role::Time),
-    ("type", Role::Type),
-    ("process", Role::Process),
-    ("f", Role::F),
-    ("key", Role::Key),
-    ("value", Role::Value),
-    ("index", Role::Index),
-    ("begin", Role::Begin),
-    ("end", Role::End),
-    ("duration", Role::Duration),
-    ("outcome", Role::Outcome),
-    ("error", Role::Error),
-    ("id", Role::Id),
-    ("node", Role::Node),
-    ("argument", Role::Argument),
-    ("result", Role::Result),
-    ("expected", Role::Expected),
-    ("new", Role::New),
-    ("ignore", Role::Ignore),
+const OPTION_NAMES: [(&str, FieldRole); 19] = [
+    ("time", FieldRole::Time),
+    ("type", FieldRole::Type),
+    ("process", FieldRole::Process),
+    ("f", FieldRole::F),
+    ("key", FieldRole::Key),
+    ("value", FieldRole::Value),
+    ("index", FieldRole::Index),
+    ("begin", FieldRole::Begin),
+    ("end", FieldRole::End),
+    ("duration", FieldRole::Duration),
+    ("outcome", FieldRole::Outcome),
+    ("error", FieldRole::Error),
+    ("id", FieldRole::Id),
+    ("node", FieldRole::Node),
+    ("argument", FieldRole::Argument),
+    ("result", FieldRole::Result),
+    ("expected", FieldRole::Expected),
+    ("new", FieldRole::New),
+    ("ignore", FieldRole::Ignore),
 ];
 
 /// Unambiguous field names for each role, in lower case and without separators.
-const KNOWN: [(Role, &[&str]); 17] = [
+const KNOWN_FIELD_NAMES: [(FieldRole, &[&str]); 17] = [
     (
-        Role::Time,
+        FieldRole::Time,
         &[
             "time",
             "timens",
@@ -86,9 +86,9 @@ const KNOWN: [(Role, &[&str]); 17] = [
             "monotonicns",
         ],
     ),
-    (Role::Type, &["type", "event", "eventtype", "phase", "stage"]),
+    (FieldRole::Type, &["type", "event", "eventtype", "phase", "stage"]),
     (
-        Role::Process,
+        FieldRole::Process,
         &[
             "process",
             "processid",
@@ -109,7 +109,7 @@ const KNOWN: [(Role, &[&str]); 17] = [
         ],
     ),
     (
-        Role::F,
+        FieldRole::F,
         &[
             "f",
             "op",
@@ -127,11 +127,11 @@ const KNOWN: [(Role, &[&str]); 17] = [
             "verb",
         ],
     ),
-    (Role::Key, &["key", "keys", "register", "object", "objectid", "variable"]),
-    (Role::Value, &["value", "values", "val"]),
-    (Role::Index, &["index", "idx"]),
+    (FieldRole::Key, &["key", "keys", "register", "object", "objectid", "variable"]),
+    (FieldRole::Value, &["value", "values", "val"]),
+    (FieldRole::Index, &["index", "idx"]),
     (
-        Role::Begin,
+        FieldRole::Begin,
         &[
             "begin",
             "begintime",
@@ -158,7 +158,7 @@ const KNOWN: [(Role, &[&str]); 17] = [
         ],
     ),
     (
-        Role::End,
+        FieldRole::End,
         &[
             "end",
             "endtime",
@@ -185,7 +185,7 @@ const KNOWN: [(Role, &[&str]); 17] = [
         ],
     ),
     (
-        Role::Outcome,
+        FieldRole::Outcome,
         &[
             "outcome",
             "status",
@@ -206,7 +206,7 @@ const KNOWN: [(Role, &[&str]); 17] = [
         ],
     ),
     (
-        Role::Error,
+        FieldRole::Error,
         &[
             "error",
             "err",
@@ -221,19 +221,22 @@ const KNOWN: [(Role, &[&str]); 17] = [
             "failurereason",
         ],
     ),
-    (Role::Id, &["id", "opid", "operationid", "requestid", "reqid", "callid", "correlationid"]),
-    (Role::Node, &["node", "server", "host", "hostname", "replica", "endpoint"]),
-    (Role::Argument, &["arg", "args", "argument", "arguments", "input", "in"]),
     (
-        Role::Result,
+        FieldRole::Id,
+        &["id", "opid", "operationid", "requestid", "reqid", "callid", "correlationid"],
+    ),
+    (FieldRole::Node, &["node", "server", "host", "hostname", "replica", "endpoint"]),
+    (FieldRole::Argument, &["arg", "args", "argument", "arguments", "input", "in"]),
+    (
+        FieldRole::Result,
         &["res", "result", "output", "out", "response", "ret", "returnvalue", "observed"],
     ),
-    (Role::Expected, &["expected", "oldvalue", "old"]),
-    (Role::New, &["newvalue", "new"]),
+    (FieldRole::Expected, &["expected", "oldvalue", "old"]),
+    (FieldRole::New, &["newvalue", "new"]),
 ];
 
 /// Names of envelope objects that contain a record's fields, with the role of a value inside each.
-const HOLDERS: [(&str, Option<Role>); 17] = [
+const ENVELOPES: [(&str, Option<FieldRole>); 17] = [
     ("data", None),
     ("op", None),
     ("operation", None),
@@ -243,78 +246,78 @@ const HOLDERS: [(&str, Option<Role>); 17] = [
     ("body", None),
     ("record", None),
     ("details", None),
-    ("input", Some(Role::Argument)),
-    ("request", Some(Role::Argument)),
-    ("args", Some(Role::Argument)),
-    ("params", Some(Role::Argument)),
-    ("output", Some(Role::Result)),
-    ("response", Some(Role::Result)),
-    ("result", Some(Role::Result)),
-    ("reply", Some(Role::Result)),
+    ("input", Some(FieldRole::Argument)),
+    ("request", Some(FieldRole::Argument)),
+    ("args", Some(FieldRole::Argument)),
+    ("params", Some(FieldRole::Argument)),
+    ("output", Some(FieldRole::Result)),
+    ("response", Some(FieldRole::Result)),
+    ("result", Some(FieldRole::Result)),
+    ("reply", Some(FieldRole::Result)),
 ];
 
-impl Role {
+impl FieldRole {
     /// Parses a role name as written in `--fields`.
-    pub(super) fn typed(word: &str) -> Option<Role> {
-        TYPED.iter().find(|(typed, _)| *typed == word).map(|(_, role)| *role)
+    pub(super) fn from_option_name(name: &str) -> Option<FieldRole> {
+        OPTION_NAMES.iter().find(|(typed, _)| *typed == name).map(|(_, role)| *role)
     }
 
     /// Returns the role's name in `--fields`.
-    pub(super) fn word(self) -> &'static str {
-        TYPED.iter().find(|(_, role)| *role == self).map_or("ignore", |(word, _)| word)
+    pub(super) fn option_name(self) -> &'static str {
+        OPTION_NAMES.iter().find(|(_, role)| *role == self).map_or("ignore", |(word, _)| word)
     }
 
     /// Returns the role that a field name implies. A path such as `input.value` names a nested
     /// field.
-    pub(super) fn of_field(name: &str) -> Option<Role> {
-        let (holder, inner) = name.rsplit_once('.').unwrap_or(("", name));
-        let plain = plain(inner);
+    pub(super) fn from_field_name(name: &str) -> Option<FieldRole> {
+        let (envelope, inner) = name.rsplit_once('.').unwrap_or(("", name));
+        let plain = normalize_name(inner);
         // The body of a request is the argument, and the body of a response is the result.
-        if let Some(Some(side)) = holder_side(holder)
+        if let Some(Some(side)) = envelope_role(envelope)
             && matches!(plain.as_str(), "body" | "payload" | "content" | "data")
         {
             return Some(side);
         }
-        let role = KNOWN.iter().find(|(_, names)| names.contains(&plain.as_str()))?.0;
-        let side = holder_side(holder).flatten();
-        Some(if role == Role::Value { side.unwrap_or(role) } else { role })
+        let role = KNOWN_FIELD_NAMES.iter().find(|(_, names)| names.contains(&plain.as_str()))?.0;
+        let side = envelope_role(envelope).flatten();
+        Some(if role == FieldRole::Value { side.unwrap_or(role) } else { role })
     }
 
     /// Returns the role's description for error messages.
     pub(super) fn description(self) -> &'static str {
         match self {
-            Role::Time => "the timestamp",
-            Role::Type => "the event type (invocation or completion)",
-            Role::Process => "the process",
-            Role::F => "the operation's function",
-            Role::Key => "the key",
-            Role::Value => "the value",
-            Role::Index => "the event index",
-            Role::Begin => "the invocation time",
-            Role::End => "the completion time",
-            Role::Duration => "the operation's duration",
-            Role::Outcome => "the operation's outcome",
-            Role::Error => "the error",
-            Role::Id => "the operation ID",
-            Role::Node => "the node",
-            Role::Argument => "the operation's argument",
-            Role::Result => "the operation's result",
-            Role::Expected => "the expected value of a `cas`",
-            Role::New => "the new value of a `cas`",
-            Role::Ignore => "nothing",
+            FieldRole::Time => "the timestamp",
+            FieldRole::Type => "the event type (invocation or completion)",
+            FieldRole::Process => "the process",
+            FieldRole::F => "the operation's function",
+            FieldRole::Key => "the key",
+            FieldRole::Value => "the value",
+            FieldRole::Index => "the event index",
+            FieldRole::Begin => "the invocation time",
+            FieldRole::End => "the completion time",
+            FieldRole::Duration => "the operation's duration",
+            FieldRole::Outcome => "the operation's outcome",
+            FieldRole::Error => "the error",
+            FieldRole::Id => "the operation ID",
+            FieldRole::Node => "the node",
+            FieldRole::Argument => "the operation's argument",
+            FieldRole::Result => "the operation's result",
+            FieldRole::Expected => "the expected value of a `cas`",
+            FieldRole::New => "the new value of a `cas`",
+            FieldRole::Ignore => "nothing",
         }
     }
 }
 
 /// Returns `None` unless `name` is an envelope object. The inner option is the role of a value in
 /// it.
-pub(super) fn holder_side(name: &str) -> Option<Option<Role>> {
-    let plain = plain(name.rsplit('.').next().unwrap_or(name));
-    HOLDERS.iter().find(|(holder, _)| *holder == plain).map(|(_, side)| *side)
+pub(super) fn envelope_role(name: &str) -> Option<Option<FieldRole>> {
+    let plain = normalize_name(name.rsplit('.').next().unwrap_or(name));
+    ENVELOPES.iter().find(|(envelope, _)| *envelope == plain).map(|(_, side)| *side)
 }
 
 /// Lowercases a name and drops its separators, so that `startTime` and `START-TIME` compare equal.
-pub(super) fn plain(name: &str) -> String {
+pub(super) fn normalize_name(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
@@ -325,26 +328,26 @@ mod tests {
     #[test]
     fn a_name_means_one_thing_however_it_is_written() {
         for (name, role) in [
-            ("startTime", Role::Begin),
-            ("START-TIME", Role::Begin),
-            ("@timestamp", Role::Time),
-            ("t_ns", Role::Time),
-            ("ClientId", Role::Process),
-            ("Input.Value", Role::Argument),
-            ("Output.Value", Role::Result),
-            ("data.op", Role::F),
-            ("request.body", Role::Argument),
+            ("startTime", FieldRole::Begin),
+            ("START-TIME", FieldRole::Begin),
+            ("@timestamp", FieldRole::Time),
+            ("t_ns", FieldRole::Time),
+            ("ClientId", FieldRole::Process),
+            ("Input.Value", FieldRole::Argument),
+            ("Output.Value", FieldRole::Result),
+            ("data.op", FieldRole::F),
+            ("request.body", FieldRole::Argument),
         ] {
-            assert_eq!(Role::of_field(name), Some(role), "{name}");
+            assert_eq!(FieldRole::from_field_name(name), Some(role), "{name}");
         }
         for name in ["latency", "tsunami", "zone", "at", "from", ""] {
-            assert_eq!(Role::of_field(name), None, "{name}");
+            assert_eq!(FieldRole::from_field_name(name), None, "{name}");
         }
-        for (word, role) in TYPED {
-            assert_eq!((Role::typed(word), role.word()), (Some(role), word));
+        for (word, role) in OPTION_NAMES {
+            assert_eq!((FieldRole::from_option_name(word), role.option_name()), (Some(role), word));
         }
         let mut all: Vec<&str> =
-            KNOWN.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+            KNOWN_FIELD_NAMES.iter().flat_map(|(_, names)| names.iter().copied()).collect();
         let count = all.len();
         all.sort_unstable();
         all.dedup();

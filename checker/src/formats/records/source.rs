@@ -4,13 +4,13 @@ use std::io::{BufRead, BufReader, Read};
 
 use super::calls;
 use super::logfmt;
-use super::record::Record;
-use super::table::Table;
-use crate::escape::visible;
-use crate::formats::edn::reader::{Item, Reader};
-use crate::formats::text::{Findings, Source};
-use crate::history::CutLine;
-use crate::history::error::{ReadError, ReadErrorKind};
+use super::record::RawRecord;
+use super::table::TableFormat;
+use crate::escape::printable;
+use crate::formats::edn::reader::{EdnItem, EdnReader};
+use crate::formats::text::{ByteSource, ReadDiagnostics};
+use crate::history::TruncatedLine;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
 /// Maximum length of a parse error message, which may quote the line.
@@ -18,92 +18,104 @@ const ERROR_CHARS_MAX: usize = 200;
 
 /// The syntax in which a file's records are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::formats) enum Writing {
+pub(in crate::formats) enum RecordSyntax {
     /// One JSON object per line.
     Json,
     Edn,
-    Table(Table),
+    Table(TableFormat),
     /// Lines such as `time=1 op=write value=5`.
     Logfmt,
     /// Lines such as `w(1,10,0,1)`.
     Calls,
 }
 
-impl Writing {
+impl RecordSyntax {
     /// Detects the syntax of a file that is neither JSON nor EDN from its first bytes.
-    pub(in crate::formats) fn of_text(head: &[u8], is_named: bool) -> Option<Writing> {
+    pub(in crate::formats) fn detect(head: &[u8], has_mapping: bool) -> Option<RecordSyntax> {
         let text = String::from_utf8_lossy(head);
-        if calls::are_in(&text) {
-            return Some(Writing::Calls);
+        if calls::is_call_format(&text) {
+            return Some(RecordSyntax::Calls);
         }
-        if logfmt::is_in(&text) {
-            return Some(Writing::Logfmt);
+        if logfmt::is_logfmt(&text) {
+            return Some(RecordSyntax::Logfmt);
         }
-        Table::of(&text, is_named).map(Writing::Table)
+        TableFormat::detect(&text, has_mapping).map(RecordSyntax::Table)
     }
 
     /// Calls `visit` with each record, and returns the number of lines.
-    pub(super) fn each(
+    pub(super) fn for_each_record(
         &self,
-        source: Source<'_>,
-        findings: &Findings,
-        take: &mut dyn FnMut(Record) -> Result<(), ReadError>,
-    ) -> Result<u64, ReadError> {
+        source: ByteSource<'_>,
+        diagnostics: &ReadDiagnostics,
+        visit: &mut dyn FnMut(RawRecord) -> Result<(), HistoryReadError>,
+    ) -> Result<u64, HistoryReadError> {
         match self {
-            Writing::Edn => forms(source, take),
-            Writing::Calls => {
+            RecordSyntax::Edn => for_each_edn_map(source, visit),
+            RecordSyntax::Calls => {
                 let mut text = String::new();
                 BufReader::new(source)
                     .read_to_string(&mut text)
-                    .map_err(|error| at(1, error.into()))?;
-                let records = calls::records(&text)
-                    .map_err(|(line, message)| at(line, ReadErrorKind::Row(message)))?;
-                records.into_iter().try_for_each(take)?;
+                    .map_err(|error| error_at_line(1, error.into()))?;
+                let records = calls::parse_transactions(&text)
+                    .map_err(|(line, message)| error_at_line(line, ReadErrorKind::Row(message)))?;
+                records.into_iter().try_for_each(visit)?;
                 Ok(text.lines().count() as u64)
             }
-            Writing::Json => {
-                lines(source, &mut |text, line, is_cut| match Record::of_json(text, line) {
-                    Ok(record) => take(record),
-                    Err(error) if error.is_eof() && is_cut => {
-                        findings.cut(CutLine { line, bytes: text.len() });
+            RecordSyntax::Json => {
+                for_each_line(
+                    source,
+                    &mut |text, line, is_unterminated| match RawRecord::from_json(text, line) {
+                        Ok(record) => visit(record),
+                        Err(error) if error.is_eof() && is_unterminated => {
+                            diagnostics
+                                .set_truncated_line(TruncatedLine { line, bytes: text.len() });
+                            Ok(())
+                        }
+                        Err(error) => Err(json_error(&error, line)),
+                    },
+                )
+            }
+            RecordSyntax::Logfmt => {
+                for_each_line(source, &mut |text, line, is_unterminated| match logfmt::parse_line(
+                    &String::from_utf8_lossy(text),
+                    line,
+                ) {
+                    Some(record) => visit(record),
+                    None if is_unterminated => {
+                        diagnostics.set_truncated_line(TruncatedLine { line, bytes: text.len() });
                         Ok(())
                     }
-                    Err(error) => Err(bad_json(&error, line)),
+                    None => {
+                        let message =
+                            "expected `name=value` pairs such as `time=1 op=write value=5`";
+                        Err(error_at_line(line, ReadErrorKind::Row(message.into())))
+                    }
                 })
             }
-            Writing::Logfmt => lines(source, &mut |text, line, is_cut| match logfmt::record(
-                &String::from_utf8_lossy(text),
-                line,
-            ) {
-                Some(record) => take(record),
-                None if is_cut => {
-                    findings.cut(CutLine { line, bytes: text.len() });
-                    Ok(())
-                }
-                None => {
-                    let message = "expected `name=value` pairs such as `time=1 op=write value=5`";
-                    Err(at(line, ReadErrorKind::Row(message.into())))
-                }
-            }),
-            Writing::Table(table) => lines(source, &mut |text, line, is_cut| match table
-                .row(&String::from_utf8_lossy(text), line)
-            {
-                Ok(record) => record.map_or(Ok(()), &mut *take),
-                Err(_) if is_cut => {
-                    findings.cut(CutLine { line, bytes: text.len() });
-                    Ok(())
-                }
-                Err(message) => Err(at(line, ReadErrorKind::Row(message))),
-            }),
+            RecordSyntax::Table(table) => {
+                for_each_line(source, &mut |text, line, is_unterminated| match table
+                    .parse_row(&String::from_utf8_lossy(text), line)
+                {
+                    Ok(record) => record.map_or(Ok(()), &mut *visit),
+                    Err(_) if is_unterminated => {
+                        diagnostics.set_truncated_line(TruncatedLine { line, bytes: text.len() });
+                        Ok(())
+                    }
+                    Err(message) => Err(error_at_line(line, ReadErrorKind::Row(message))),
+                })
+            }
         }
     }
 }
 
 /// A callback that receives a line, its number, and whether it lacks a final newline.
-type TakeLine<'t> = dyn FnMut(&[u8], u64, bool) -> Result<(), ReadError> + 't;
+type LineVisitor<'t> = dyn FnMut(&[u8], u64, bool) -> Result<(), HistoryReadError> + 't;
 
 /// Calls `visit` with each non-blank line, and returns the number of lines.
-fn lines(source: Source<'_>, take: &mut TakeLine<'_>) -> Result<u64, ReadError> {
+fn for_each_line(
+    source: ByteSource<'_>,
+    visit: &mut LineVisitor<'_>,
+) -> Result<u64, HistoryReadError> {
     let mut source = BufReader::new(source);
     let (mut line, mut number) = (Vec::new(), 0);
     loop {
@@ -113,30 +125,33 @@ fn lines(source: Source<'_>, take: &mut TakeLine<'_>) -> Result<u64, ReadError> 
             .by_ref()
             .take(bound)
             .read_until(b'\n', &mut line)
-            .map_err(|error| at(number + 1, error.into()))?;
+            .map_err(|error| error_at_line(number + 1, error.into()))?;
         if count == 0 {
             return Ok(number);
         }
         number += 1;
         if count as u64 == bound {
-            return Err(at(number, ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX }));
+            return Err(error_at_line(
+                number,
+                ReadErrorKind::LineTooLong { limit: LINE_BYTES_MAX },
+            ));
         }
         // Strip only the line ending: a trailing tab may precede an empty table cell.
         let text = line.strip_suffix(b"\n").unwrap_or(&line);
         let text = text.strip_suffix(b"\r").unwrap_or(text);
         if !text.trim_ascii().is_empty() {
-            take(text, number, line.last() != Some(&b'\n'))?;
+            visit(text, number, line.last() != Some(&b'\n'))?;
         }
     }
 }
 
 /// Calls `visit` with each EDN map, and returns the number of lines. The maps may be enclosed in a
 /// vector or list.
-fn forms(
-    source: Source<'_>,
-    take: &mut dyn FnMut(Record) -> Result<(), ReadError>,
-) -> Result<u64, ReadError> {
-    let mut reader = Reader::new(BufReader::new(source), 1);
+fn for_each_edn_map(
+    source: ByteSource<'_>,
+    visit: &mut dyn FnMut(RawRecord) -> Result<(), HistoryReadError>,
+) -> Result<u64, HistoryReadError> {
+    let mut reader = EdnReader::new(BufReader::new(source), 1);
     let mut closer = None;
     while let Some(byte) = reader.skip_blank()? {
         if closer.is_none() && matches!(byte, b'[' | b'(') {
@@ -144,33 +159,33 @@ fn forms(
             reader.bump(byte)?;
             continue;
         }
-        reader.renew_bound();
+        reader.reset_size_limit();
         let line = reader.line;
-        match reader.item(closer, 0)? {
-            Item::Form(form) => {
-                let record = Record::of_edn(form, line).ok_or_else(|| {
-                    at(
+        match reader.read_item(closer, 0)? {
+            EdnItem::Form(form) => {
+                let record = RawRecord::from_edn(form, line).ok_or_else(|| {
+                    error_at_line(
                         line,
                         ReadErrorKind::Operation("expected a map such as `{:process 0, …}`".into()),
                     )
                 })?;
-                take(record)?;
+                visit(record)?;
             }
-            Item::Close => closer = None,
-            Item::End => break,
+            EdnItem::Close => closer = None,
+            EdnItem::Eof => break,
         }
     }
     Ok(reader.line - u64::from(reader.column == 1 && reader.line > 1))
 }
 
 /// Converts a serde error to a read error at this line.
-pub(super) fn bad_json(error: &serde_json::Error, line: u64) -> ReadError {
+pub(super) fn json_error(error: &serde_json::Error, line: u64) -> HistoryReadError {
     let message = error.to_string();
     let reason = message.split(" at line ").next().unwrap_or_default();
-    let kind = ReadErrorKind::Json(visible(reason, ERROR_CHARS_MAX));
-    ReadError { column: Some(error.column()), ..at(line, kind) }
+    let kind = ReadErrorKind::Json(printable(reason, ERROR_CHARS_MAX));
+    HistoryReadError { column: Some(error.column()), ..error_at_line(line, kind) }
 }
 
-pub(super) fn at(line: u64, kind: ReadErrorKind) -> ReadError {
-    ReadError { line, column: None, operation: None, kind }
+pub(super) fn error_at_line(line: u64, kind: ReadErrorKind) -> HistoryReadError {
+    HistoryReadError { line, column: None, operation: None, kind }
 }

@@ -4,14 +4,14 @@
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::record::Record;
-use super::roles::Role;
-use super::words::Meaning;
-use crate::formats::text::whole;
+use super::record::RawRecord;
+use super::roles::FieldRole;
+use super::synonyms::FunctionMeaning;
+use crate::formats::text::float_to_integer;
 
 /// The separator and the columns of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::formats) struct Table {
+pub(in crate::formats) struct TableFormat {
     separator: char,
     /// Column names, or column numbers if the table has no header.
     pub(super) names: Vec<String>,
@@ -23,18 +23,20 @@ pub(in crate::formats) struct Table {
 const COLUMNS_MIN: usize = 3;
 
 /// Number of leading lines that are searched for the header.
-const TITLES_MAX: usize = 20;
+const HEADER_SEARCH_LINES: usize = 20;
 
-impl Table {
+impl TableFormat {
     /// Detects a table at the start of a file. Without recognised column names, it is accepted only
     /// if the user gave a mapping or a column holds function names.
-    pub(super) fn of(head: &str, is_named: bool) -> Option<Table> {
+    pub(super) fn detect(head: &str, has_mapping: bool) -> Option<TableFormat> {
         ['\t', ',', ';', '|', ' '].into_iter().find_map(|separator| {
-            let rows = (1_u64..).zip(head.lines()).filter(|(_, line)| !is_left_out(line));
-            let rows: Vec<(u64, Vec<String>)> =
-                rows.take(TITLES_MAX).map(|(line, text)| (line, cells(text, separator))).collect();
+            let rows = (1_u64..).zip(head.lines()).filter(|(_, line)| !is_decoration(line));
+            let rows: Vec<(u64, Vec<String>)> = rows
+                .take(HEADER_SEARCH_LINES)
+                .map(|(line, text)| (line, split_cells(text, separator)))
+                .collect();
             let known = |names: &[String]| {
-                names.iter().filter(|name| Role::of_field(name).is_some()).count()
+                names.iter().filter(|name| FieldRole::from_field_name(name).is_some()).count()
             };
             let has_rows = |two: &[(u64, Vec<String>)]| {
                 two[0].1.len() >= COLUMNS_MIN && two[0].1.len() == two[1].1.len()
@@ -42,19 +44,19 @@ impl Table {
             // Title lines above the header may have the same number of separators.
             if let Some(two) = rows.windows(2).find(|two| has_rows(two) && known(&two[0].1) >= 2) {
                 let (line, names) = two[0].clone();
-                return Some(Table { separator, names, header: line });
+                return Some(TableFormat { separator, names, header: line });
             }
             let (line, names) = &rows.windows(2).find(|two| has_rows(two))?[0];
-            let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function(name);
+            let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function_name(name);
             let is_header = names.iter().all(is_name);
             let numbers = (1..=names.len()).map(|number| number.to_string());
             let (names, header) =
                 if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };
             let is_table = match separator {
-                ' ' => !is_header && has_functions(&rows),
-                _ => is_named || has_functions(&rows),
+                ' ' => !is_header && has_function_column(&rows),
+                _ => has_mapping || has_function_column(&rows),
             };
-            is_table.then_some(Table { separator, names, header })
+            is_table.then_some(TableFormat { separator, names, header })
         })
     }
 
@@ -62,11 +64,11 @@ impl Table {
     ///
     /// # Errors
     /// Fails if the number of cells differs from the number of columns.
-    pub(super) fn row(&self, text: &str, line: u64) -> Result<Option<Record>, String> {
-        if line <= self.header || is_left_out(text) {
+    pub(super) fn parse_row(&self, text: &str, line: u64) -> Result<Option<RawRecord>, String> {
+        if line <= self.header || is_decoration(text) {
             return Ok(None);
         }
-        let cells = cells(text, self.separator);
+        let cells = split_cells(text, self.separator);
         if cells.iter().all(String::is_empty) || cells == self.names {
             return Ok(None);
         }
@@ -79,29 +81,29 @@ impl Table {
         }
         // Skip empty cells and unnamed columns.
         let fields = self.names.iter().zip(&cells).filter(|(name, _)| !name.is_empty());
-        let fields = fields.filter_map(|(name, cell)| Some((name.clone(), json_of(cell)?)));
-        Ok(Some(Record { line, fields: fields.collect() }))
+        let fields = fields.filter_map(|(name, cell)| Some((name.clone(), cell_to_json(cell)?)));
+        Ok(Some(RawRecord { line, fields: fields.collect() }))
     }
 }
 
 /// Returns whether a cell is an unambiguous function name.
-fn is_function(cell: &str) -> bool {
-    matches!(Meaning::of(cell), Meaning::Is(_))
+fn is_function_name(cell: &str) -> bool {
+    matches!(FunctionMeaning::from_name(cell), FunctionMeaning::Known(_))
 }
 
 /// Returns whether all rows have the same length and some column holds only function names.
-fn has_functions(rows: &[(u64, Vec<String>)]) -> bool {
+fn has_function_column(rows: &[(u64, Vec<String>)]) -> bool {
     // The first row may be a header.
     let rows = || rows.iter().skip(1).map(|(_, cells)| cells);
     let length = rows().next().map_or(0, Vec::len);
     // Lines with a prefix followed by EDN are not a table.
     let is_form = |cell: &String| cell.contains('{') || cell.starts_with(':');
     rows().all(|cells| cells.len() == length && !cells.iter().any(is_form))
-        && (0..length).any(|column| rows().all(|cells| is_function(&cells[column])))
+        && (0..length).any(|column| rows().all(|cells| is_function_name(&cells[column])))
 }
 
 /// Returns whether a line is blank, a comment, a code fence or a horizontal rule.
-fn is_left_out(line: &str) -> bool {
+fn is_decoration(line: &str) -> bool {
     let line = line.trim();
     line.is_empty()
         || line.starts_with('#')
@@ -110,7 +112,7 @@ fn is_left_out(line: &str) -> bool {
 }
 
 /// Splits a row into cells. A quoted cell may contain the separator, and `""` for a quote.
-fn cells(row: &str, separator: char) -> Vec<String> {
+fn split_cells(row: &str, separator: char) -> Vec<String> {
     if separator == ' ' {
         return row.split_whitespace().map(str::to_owned).collect();
     }
@@ -141,7 +143,7 @@ fn cells(row: &str, separator: char) -> Vec<String> {
 
 /// Converts a cell to JSON text, keeping numbers, arrays and objects and quoting anything else.
 /// Returns `None` for an empty cell or a spreadsheet placeholder such as `#N/A`.
-pub(super) fn json_of(cell: &str) -> Option<String> {
+pub(super) fn cell_to_json(cell: &str) -> Option<String> {
     match cell {
         "" | "NaN" | "nan" | "n/a" | "N/A" | "NA" | "#N/A" => return None,
         "null" | "NULL" | "nil" | "None" => return Some("null".to_owned()),
@@ -150,7 +152,7 @@ pub(super) fn json_of(cell: &str) -> Option<String> {
         _ if cell.starts_with('#') && cell.ends_with(['!', '?']) => return None,
         _ => {}
     }
-    if let Some(integer) = whole(cell.as_bytes()) {
+    if let Some(integer) = float_to_integer(cell.as_bytes()) {
         return Some(integer);
     }
     let may_be_json =
@@ -165,11 +167,11 @@ pub(super) fn json_of(cell: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn rows(text: &str) -> Vec<String> {
-        let table = Table::of(text, false).unwrap_or_else(|| panic!("{text}"));
+    fn parse_rows(text: &str) -> Vec<String> {
+        let table = TableFormat::detect(text, false).unwrap_or_else(|| panic!("{text}"));
         let rows =
-            (1..).zip(text.lines()).filter_map(|(line, text)| table.row(text, line).unwrap());
-        let row = |record: Record| {
+            (1..).zip(text.lines()).filter_map(|(line, text)| table.parse_row(text, line).unwrap());
+        let row = |record: RawRecord| {
             record.fields.into_iter().map(|(name, value)| format!("{name}:{value}")).collect()
         };
         rows.map(row).map(|row: Vec<String>| row.join(" ")).collect()
@@ -182,32 +184,34 @@ mod tests {
             r#"client:"a" op:"write" value:1 start:10 end:20"#,
             r#"client:"b" op:"read" start:30 end:40"#,
         ];
-        assert_eq!(rows(text), expected);
+        assert_eq!(parse_rows(text), expected);
         for separator in ["\t", ";", "|", " | "] {
-            assert_eq!(rows(&text.replace(',', separator)), expected, "{separator}");
+            assert_eq!(parse_rows(&text.replace(',', separator)), expected, "{separator}");
         }
-        assert_eq!(rows(&format!("Run of Monday\n\n# staging\n{text}\n\n")), expected);
-        assert_eq!(rows(&format!("Report,,,,\n,,,,\n{text}Total,,,,\n"))[..2], expected);
+        assert_eq!(parse_rows(&format!("Run of Monday\n\n# staging\n{text}\n\n")), expected);
+        assert_eq!(parse_rows(&format!("Report,,,,\n,,,,\n{text}Total,,,,\n"))[..2], expected);
         assert_eq!(
-            rows(&text.replace("end\n", "end\n---,---,---,---,---\n").replace("---,", "---|")),
+            parse_rows(
+                &text.replace("end\n", "end\n---,---,---,---,---\n").replace("---,", "---|")
+            ),
             expected
         );
         let quoted = "client,op,value,start,end\n\"a\",\"write\",\"1\",10.0,20.0\n";
-        assert_eq!(rows(quoted), expected[..1]);
+        assert_eq!(parse_rows(quoted), expected[..1]);
         assert_eq!(
-            rows("op,key,value\nwrite,\"a,\"\"b\",001\n"),
+            parse_rows("op,key,value\nwrite,\"a,\"\"b\",001\n"),
             [r#"op:"write" key:"a,\"b" value:"001""#]
         );
     }
 
     #[test]
-    fn a_table_without_names_of_a_history_is_one_only_if_the_user_says_so() {
+    fn a_table_without_known_columns_needs_a_mapping() {
         for text in ["city,people,area\nBern,1,2\n", "1,2,3\n4,5,6\n", "a b\n", "x,y\n1,2\n"] {
-            assert_eq!(Table::of(text, false), None, "{text}");
+            assert_eq!(TableFormat::detect(text, false), None, "{text}");
         }
-        let table = Table::of("a,write,1\nb,write,2\n", true).unwrap();
+        let table = TableFormat::detect("a,write,1\nb,write,2\n", true).unwrap();
         assert_eq!(table.names, ["1", "2", "3"]);
-        let table = Table::of("client,op,value\na,read,1\n", false).unwrap();
-        assert!(table.row("a,read", 3).unwrap_err().contains("2 cells"));
+        let table = TableFormat::detect("client,op,value\na,read,1\n", false).unwrap();
+        assert!(table.parse_row("a,read", 3).unwrap_err().contains("2 cells"));
     }
 }

@@ -3,22 +3,24 @@
 
 use insta::assert_snapshot;
 
-use super::{import, refused, told};
-use crate::formats::edn::json::{form_of, json_of, reread};
+use super::{describe_operations, import, read_error};
+use crate::formats::edn::json::{form_to_json, json_to_form, parse_single_form};
 use crate::formats::export::{ExportOptions, write_edn};
-use crate::formats::{EdnValue, Format, Independent, ReadOptions, read, understand};
+use crate::formats::{
+    EdnValue, HistoryFormat, IndependentKeys, ReadOptions, read, read_interpretations,
+};
 use crate::history::History;
 use crate::history::operation::Outcome;
 use crate::linearizability::check;
 use crate::verdict::Verdict;
 
 /// Converts the single EDN form in `text` to JSON.
-fn json(text: &str) -> String {
-    json_of(&reread(text).unwrap_or_else(|| panic!("{text}")))
+fn edn_to_json(text: &str) -> String {
+    form_to_json(&parse_single_form(text).unwrap_or_else(|| panic!("{text}")))
 }
 
-fn with(text: &str, options: &ReadOptions) -> Vec<String> {
-    told(&read(text.as_bytes(), options).unwrap_or_else(|error| panic!("{error}")))
+fn read_with_options(text: &str, options: &ReadOptions) -> Vec<String> {
+    describe_operations(&read(text.as_bytes(), options).unwrap_or_else(|error| panic!("{error}")))
 }
 
 /// Example histories of other tools are often hand-written and omit `:process`.
@@ -36,7 +38,7 @@ fn operations_without_a_process_are_paired_by_their_function() {
 }
 
 #[test]
-fn every_token_is_read_and_comes_back() {
+fn every_token_round_trips() {
     for (text, expected) in [
         ("nil", "null"),
         ("true", "true"),
@@ -81,18 +83,18 @@ fn every_token_is_read_and_comes_back() {
         ("^{:a 1} ^:b [1]", "[1]"),
         ("#'user/f", r#"{"symbol":"user/f"}"#),
     ] {
-        assert_eq!(json(text), expected, "{text}");
-        let form = reread(text).unwrap();
-        assert_eq!(json(&form.to_string()), expected, "{text} printed as {form}");
-        assert_eq!(json_of(&form_of(expected)), expected, "{expected} as EDN");
+        assert_eq!(edn_to_json(text), expected, "{text}");
+        let form = parse_single_form(text).unwrap();
+        assert_eq!(edn_to_json(&form.to_string()), expected, "{text} printed as {form}");
+        assert_eq!(form_to_json(&json_to_form(expected)), expected, "{expected} as EDN");
     }
 }
 
 #[test]
-fn a_whole_fraction_is_another_value_only_beside_its_integer() {
+fn an_integral_float_is_distinct_only_if_its_integer_also_occurs() {
     let readings = |seen: &str| {
         let text = OPERATIONS.join("\n").replace(":read :value 3", &format!(":read :value {seen}"));
-        let read = understand(text.as_bytes(), &ReadOptions::default(), None).unwrap();
+        let read = read_interpretations(text.as_bytes(), &ReadOptions::default(), None).unwrap();
         let all = std::iter::once(&read.interpretations.main).chain(&read.interpretations.others);
         let value = |history: &History| history.value(history.operations[1].observed).into_owned();
         all.map(|reading| (value(&reading.history), reading.flags.clone())).collect::<Vec<_>>()
@@ -112,7 +114,7 @@ fn values_are_equal_where_clojure_says_so() {
     for (left, right) in
         [("1", "1N"), ("[1 2]", "(1 2)"), ("#{1 2}", "#{2 1}"), ("{:a 1 :b 2}", "{:b 2, :a 1}")]
     {
-        assert_eq!(json(left), json(right), "{left} {right}");
+        assert_eq!(edn_to_json(left), edn_to_json(right), "{left} {right}");
     }
     for (left, right) in [
         ("1", "1.0"),
@@ -123,7 +125,7 @@ fn values_are_equal_where_clojure_says_so() {
         ("\\a", "\"a\""),
         ("[]", "#{}"),
     ] {
-        assert_ne!(json(left), json(right), "{left} {right}");
+        assert_ne!(edn_to_json(left), edn_to_json(right), "{left} {right}");
     }
 }
 
@@ -137,7 +139,7 @@ const OPERATIONS: [&str; 4] = [
 #[test]
 fn a_file_is_a_vector_a_list_or_maps() {
     let all = OPERATIONS.join("\n");
-    let expected = told(&import(&all));
+    let expected = describe_operations(&import(&all));
     assert_eq!(expected, ["0 write - 3 3 Ok", "1 read - null 3 Ok"]);
     for text in [
         format!("[{all}]"),
@@ -146,7 +148,11 @@ fn a_file_is_a_vector_a_list_or_maps() {
         OPERATIONS.map(|operation| format!("#jepsen.history.Op{operation}")).concat(),
     ] {
         let import = import(&text);
-        assert_eq!((import.format, told(&import)), (Format::Edn, expected.clone()), "{text}");
+        assert_eq!(
+            (import.format, describe_operations(&import)),
+            (HistoryFormat::Edn, expected.clone()),
+            "{text}"
+        );
     }
 }
 
@@ -184,9 +190,9 @@ const INDEPENDENT: &str = "[{:process 0 :type :invoke :f :read :value [:k3 nil]}
  {:process 2 :type :info :f :write :value :timed-out :error [:duplicate-key \"…\"]}]";
 
 #[test]
-fn tuples_are_guessed_and_the_guess_is_said() {
+fn tuples_are_detected_and_the_assumption_is_reported() {
     let guessed = import(INDEPENDENT);
-    assert_snapshot!(told(&guessed).join("\n"), @r#"
+    assert_snapshot!(describe_operations(&guessed).join("\n"), @r#"
     0 read k3 null 4 Ok
     1 cas "17" [0,3] - Fail
     2 write 17 4 - Unknown
@@ -209,33 +215,36 @@ fn tuples_are_guessed_and_the_guess_is_said() {
 
     let register = "{:process 1 :type :invoke :f :cas :value [0 3]} {:process 1 :type :ok :f :cas :value [0 3]}";
     let guessed = import(register);
-    assert_eq!(told(&guessed), ["1 cas - [0,3] [0,3] Ok"]);
+    assert_eq!(describe_operations(&guessed), ["1 cas - [0,3] [0,3] Ok"]);
     assert_snapshot!(guessed.notes.join("\n"), @"assuming that values are not `[key value]` tuples, so all operations act on one object; \
          pass `--independent yes` if they are tuples");
-    let options = ReadOptions { independent: Independent::No, ..ReadOptions::default() };
+    let options = ReadOptions { independent: IndependentKeys::No, ..ReadOptions::default() };
     let import =
         read("{:process 2 :type :invoke :f :write :value [17 4]}".as_bytes(), &options).unwrap();
     assert_eq!(
-        (told(&import), import.notes),
+        (describe_operations(&import), import.notes),
         (vec!["2 write - [17,4] - Unknown".to_owned()], Vec::new())
     );
 }
 
 #[test]
-fn versions_of_etcds_registers_are_no_values() {
+fn etcd_register_versions_are_stripped_from_values() {
     let text = "{:process 0 :type :invoke :f :read :value [1 [nil nil]]} {:process 0 :type :ok :f :read :value [1 [7 4]]}
         {:process 0 :type :invoke :f :cas :value [1 [nil [4 5]]]} {:process 0 :type :ok :f :cas :value [1 [8 [4 5]]]}";
-    assert_eq!(told(&import(text)), ["0 read 1 null 4 Ok", "0 cas 1 [4,5] [4,5] Ok"]);
+    assert_eq!(
+        describe_operations(&import(text)),
+        ["0 read 1 null 4 Ok", "0 cas 1 [4,5] [4,5] Ok"]
+    );
 }
 
 #[test]
-fn an_initial_value_is_what_was_never_written() {
+fn the_initial_value_is_read_as_an_unwritten_register() {
     let text = "{:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read :value 0}
         {:process 0 :type :invoke :f :cas :value [0 1]} {:process 0 :type :ok :f :cas :value [0 1]}
         {:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read :value nil}
         {:process 0 :type :invoke :f :write :value nil} {:process 0 :type :ok :f :write :value nil}";
     let options = ReadOptions { initial: EdnValue::parse("0"), ..ReadOptions::default() };
-    assert_snapshot!(with(text, &options).join("\n"), @r#"
+    assert_snapshot!(read_with_options(text, &options).join("\n"), @r#"
     0 read - null null Ok
     0 cas - [null,1] [null,1] Ok
     0 read - null - Fail
@@ -244,18 +253,18 @@ fn an_initial_value_is_what_was_never_written() {
 }
 
 #[test]
-fn what_is_no_edn_is_refused_with_line_column_and_operation() {
-    assert_snapshot!(refused("{:process 0 :type :invoke :f :read}\n  {:a [}"), @"line 2, column 8, operation 1: invalid EDN: unmatched `}`");
-    assert_snapshot!(refused("{:value 12x}"), @"line 1, column 9, operation 0: invalid EDN: `12x` is not a number");
-    assert_snapshot!(refused("{:value}"), @"line 1, column 1, operation 0: invalid EDN: this map has a key without a value");
-    assert_snapshot!(refused("{:value @a}"), @"line 1, column 9, operation 0: invalid EDN: unexpected character `@`");
-    assert_snapshot!(refused(&("{:value ".to_owned() + &"[".repeat(100_000))), @"line 1, column 59, operation 0: invalid EDN: forms are nested more than 50 levels deep");
-    assert_snapshot!(refused(&("{:value ".to_owned() + &"#_ ".repeat(100_000))), @"line 1, column 159, operation 0: invalid EDN: forms are nested more than 50 levels deep");
+fn invalid_edn_is_rejected_with_line_column_and_operation() {
+    assert_snapshot!(read_error("{:process 0 :type :invoke :f :read}\n  {:a [}"), @"line 2, column 8, operation 1: invalid EDN: unmatched `}`");
+    assert_snapshot!(read_error("{:value 12x}"), @"line 1, column 9, operation 0: invalid EDN: `12x` is not a number");
+    assert_snapshot!(read_error("{:value}"), @"line 1, column 1, operation 0: invalid EDN: this map has a key without a value");
+    assert_snapshot!(read_error("{:value @a}"), @"line 1, column 9, operation 0: invalid EDN: unexpected character `@`");
+    assert_snapshot!(read_error(&("{:value ".to_owned() + &"[".repeat(100_000))), @"line 1, column 59, operation 0: invalid EDN: forms are nested more than 50 levels deep");
+    assert_snapshot!(read_error(&("{:value ".to_owned() + &"#_ ".repeat(100_000))), @"line 1, column 159, operation 0: invalid EDN: forms are nested more than 50 levels deep");
 }
 
 #[test]
-fn what_is_whole_of_a_cut_file_is_read() {
-    let expected = told(&import(&OPERATIONS[..3].join("\n")));
+fn the_complete_part_of_a_truncated_file_is_read() {
+    let expected = describe_operations(&import(&OPERATIONS[..3].join("\n")));
     for whole in [
         OPERATIONS.join("\n"),
         format!("[{}]", OPERATIONS.join("\n")),
@@ -267,7 +276,7 @@ fn what_is_whole_of_a_cut_file_is_read() {
         let last = whole.rfind(":process").unwrap();
         for end in last - 1..whole.rfind('}').unwrap() {
             let cut = import(&whole[..end]);
-            assert_eq!(told(&cut), expected, "{}", &whole[..end]);
+            assert_eq!(describe_operations(&cut), expected, "{}", &whole[..end]);
             assert!(
                 cut.history.cut_line.is_some() || !cut.notes.is_empty() || end == last - 1,
                 "{}",
@@ -283,40 +292,43 @@ fn what_is_whole_of_a_cut_file_is_read() {
 }
 
 #[test]
-fn an_operation_that_lost_its_end_hides_none_behind_it() {
+fn an_unclosed_operation_does_not_swallow_later_ones() {
     let text = OPERATIONS.join("\n").replacen('}', "", 1);
-    assert_snapshot!(refused(&text), @"line 4, column 41, operation 0: invalid EDN: unexpected end of file: the `{` at line 1, \
+    assert_snapshot!(read_error(&text), @"line 4, column 41, operation 0: invalid EDN: unexpected end of file: the `{` at line 1, \
          column 1 is never closed");
     let text = OPERATIONS.join("\n").replacen(":write", "\":write", 1);
-    assert_snapshot!(refused(&text), @"line 4, column 41, operation 0: invalid EDN: unexpected end of file: the string at line \
+    assert_snapshot!(read_error(&text), @"line 4, column 41, operation 0: invalid EDN: unexpected end of file: the string at line \
          1, column 32 is never closed");
 }
 
 #[test]
-fn comments_of_other_languages_are_passed_over() {
+fn comments_of_other_languages_are_skipped() {
     let text =
         format!("# recorded on {{staging}}\n// {{\n[{}\n# end ]\n]", OPERATIONS.join("\n// \"\n"));
-    assert_eq!(told(&import(&text)), told(&import(&OPERATIONS.join("\n"))));
+    assert_eq!(
+        describe_operations(&import(&text)),
+        describe_operations(&import(&OPERATIONS.join("\n")))
+    );
 }
 
 #[test]
-fn what_is_no_history_is_refused_with_line_column_and_operation() {
-    assert_snapshot!(refused("[1]"), @"line 1, column 2, operation 0: invalid operation: expected a map such as `{:process 0, \
+fn invalid_operations_are_rejected_with_line_column_and_operation() {
+    assert_snapshot!(read_error("[1]"), @"line 1, column 2, operation 0: invalid operation: expected a map such as `{:process 0, \
          :type :invoke, …}`");
-    assert_snapshot!(refused("{:type :invoke}"), @"line 1, column 1, operation 0: invalid operation: missing key `:process`");
-    assert_snapshot!(refused("{:type :begin :process 1}"), @"line 1, column 1, operation 0: invalid operation: `:type` must be :invoke, :ok, :fail or \
+    assert_snapshot!(read_error("{:type :invoke}"), @"line 1, column 1, operation 0: invalid operation: missing key `:process`");
+    assert_snapshot!(read_error("{:type :begin :process 1}"), @"line 1, column 1, operation 0: invalid operation: `:type` must be :invoke, :ok, :fail or \
          :info, but is `:begin`");
-    assert_snapshot!(refused("{:type :ok :type :fail :process 1}"), @"line 1, column 1, operation 0: invalid operation: duplicate key `:type`");
-    assert_snapshot!(refused("{:index 0 :process 0 :type :invoke :f :read} {:process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: only some operations have an `:index`; add it to all \
+    assert_snapshot!(read_error("{:type :ok :type :fail :process 1}"), @"line 1, column 1, operation 0: invalid operation: duplicate key `:type`");
+    assert_snapshot!(read_error("{:index 0 :process 0 :type :invoke :f :read} {:process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: only some operations have an `:index`; add it to all \
          operations or remove it from all");
-    assert_snapshot!(refused("{:index 4 :process 0 :type :invoke :f :read} {:index 4 :process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: two operations have the same `:index`, 4");
-    assert_snapshot!(refused("{:process 0 :type :invoke :f :read} {:process 0 :type :invoke :f :read}"), @"line 1, column 37, operation 1: process 0 invokes `read` while its operation from line 1 \
+    assert_snapshot!(read_error("{:index 4 :process 0 :type :invoke :f :read} {:index 4 :process 1 :type :invoke :f :read}"), @"line 1, column 46, operation 1: two operations have the same `:index`, 4");
+    assert_snapshot!(read_error("{:process 0 :type :invoke :f :read} {:process 0 :type :invoke :f :read}"), @"line 1, column 37, operation 1: process 0 invokes `read` while its operation from line 1 \
          is still pending; a process can run only one operation at a time");
-    assert_snapshot!(refused("{:process 0 :type :invoke :f :cas :value 3}"), @"line 1: invalid operation: the value of a `cas` must be a pair, `[expected new]`");
+    assert_snapshot!(read_error("{:process 0 :type :invoke :f :cas :value 3}"), @"line 1: invalid operation: the value of a `cas` must be a pair, `[expected new]`");
 }
 
 #[test]
-fn a_compare_and_set_that_fails_without_a_word_may_not_have_compared() {
+fn a_failed_cas_without_a_mismatch_error_may_not_have_compared() {
     // RethinkDB's clients recorded a lost connection this way in one of Knossos' histories; Knossos
     // drops failed operations.
     let after = |error: &str| {
@@ -342,7 +354,7 @@ fn a_compare_and_set_that_fails_without_a_word_may_not_have_compared() {
 }
 
 #[test]
-fn a_bare_mismatch_survives_the_way_through_edn() {
+fn a_failed_cas_without_an_error_is_still_a_mismatch_after_export() {
     let ours = r#"{"time":1,"type":"invoke","process":0,"f":"cas","value":[1,2]}
 {"time":2,"type":"fail","process":0,"f":"cas","value":[1,2]}"#;
     let mut out = Vec::new();

@@ -6,8 +6,8 @@ use std::io::Write;
 use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
 
-use super::{import, told};
-use crate::formats::{Format, Import, ReadOptions, read};
+use super::{describe_operations, import};
+use crate::formats::{HistoryFormat, ImportedHistory, ReadOptions, read};
 use crate::history::binary::write_binary;
 
 const LINES: &str = "{\"time\":1,\"type\":\"invoke\",\"process\":0,\"f\":\"write\",\"key\":\"Zürich 😀\",\"value\":1}
@@ -41,7 +41,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
     text.encode_utf16().flat_map(bytes).collect()
 }
 
-fn read_bytes(bytes: &[u8]) -> Import {
+fn read_bytes(bytes: &[u8]) -> ImportedHistory {
     read(bytes, &ReadOptions::default()).unwrap_or_else(|error| panic!("{error}"))
 }
 
@@ -61,7 +61,11 @@ fn every_encoding_is_the_same_history() {
         ] {
             for bytes in [bytes.clone(), gzip(&bytes), gzip(&gzip(&bytes))] {
                 let import = read_bytes(&bytes);
-                assert_eq!((import.format, told(&import)), (plain.format, told(&plain)), "{name}");
+                assert_eq!(
+                    (import.format, describe_operations(&import)),
+                    (plain.format, describe_operations(&plain)),
+                    "{name}"
+                );
                 assert!((0..=2).contains(&(import.history.lines - plain.history.lines)), "{name}");
             }
         }
@@ -72,7 +76,7 @@ fn every_encoding_is_the_same_history() {
 fn a_gzip_file_may_have_several_members() {
     let (first, second) = LINES.split_at(LINES.find('\n').unwrap() + 10);
     let bytes = [gzip(first.as_bytes()), gzip(second.as_bytes())].concat();
-    assert_eq!(told(&read_bytes(&bytes)), told(&import(LINES)));
+    assert_eq!(describe_operations(&read_bytes(&bytes)), describe_operations(&import(LINES)));
 }
 
 #[test]
@@ -89,7 +93,7 @@ fn a_long_text_in_utf16_keeps_every_character() {
 }
 
 #[test]
-fn a_gzip_file_that_is_cut_is_read_as_far_as_it_goes() {
+fn a_truncated_gzip_file_is_read_as_far_as_it_goes() {
     let many: String = (0..2_000)
         .map(|time| {
             format!(
@@ -112,19 +116,19 @@ fn a_gzip_file_that_is_cut_is_read_as_far_as_it_goes() {
 }
 
 #[test]
-fn a_binary_history_is_not_taken_for_a_text() {
+fn a_binary_history_is_not_mistaken_for_text() {
     let history = import(LINES).history;
     let mut bytes = Vec::new();
     write_binary(&history, &mut bytes).unwrap();
     for bytes in [bytes.clone(), gzip(&bytes)] {
-        assert_eq!(read_bytes(&bytes).format, Format::Binary);
+        assert_eq!(read_bytes(&bytes).format, HistoryFormat::Binary);
     }
 }
 
 #[test]
 fn too_many_layers_of_gzip_are_rejected_with_the_limit() {
     let four = (0..4).fold(LINES.as_bytes().to_vec(), |bytes, _| gzip(&bytes));
-    assert_eq!(told(&read_bytes(&four)), told(&import(LINES)));
+    assert_eq!(describe_operations(&read_bytes(&four)), describe_operations(&import(LINES)));
     let error = read(&gzip(&four)[..], &ReadOptions::default()).map(drop).unwrap_err();
     assert!(error.to_string().contains("more than 4 nested layers"), "{error}");
 }

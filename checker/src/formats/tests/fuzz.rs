@@ -5,22 +5,22 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::formats::export::{ExportOptions, write_edn};
-use crate::formats::{Chunking, EdnValue, Format, Independent, ReadOptions, read};
+use crate::formats::{ChunkOptions, EdnValue, HistoryFormat, IndependentKeys, ReadOptions, read};
 use crate::history::testing::rounds;
 
 /// Reads `bytes` as every format and with format detection. Asserts that each error names an
 /// existing line, and returns the format and event count of each successful read.
-fn whatever_the_bytes(bytes: &[u8]) -> Vec<(Option<Format>, usize)> {
+fn read_in_all_formats(bytes: &[u8]) -> Vec<(Option<HistoryFormat>, usize)> {
     let mut accepted = Vec::new();
     let lines = bytes.iter().filter(|byte| matches!(byte, b'\n' | b'\r')).count() as u64 + 1;
     let guessed = std::iter::once(None);
-    for format in guessed.chain(Format::ALL.map(Some)) {
-        for independent in [Independent::Yes, Independent::No] {
+    for format in guessed.chain(HistoryFormat::ALL.map(Some)) {
+        for independent in [IndependentKeys::Yes, IndependentKeys::No] {
             let options = ReadOptions {
                 format,
                 independent,
                 initial: EdnValue::parse("0"),
-                chunking: Chunking { threads: 1, bytes: 64 },
+                chunking: ChunkOptions { threads: 1, bytes: 64 },
                 ..ReadOptions::default()
             };
             match read(bytes, &options) {
@@ -48,7 +48,7 @@ fn whatever_the_bytes(bytes: &[u8]) -> Vec<(Option<Format>, usize)> {
 
 #[track_caller]
 fn assert_refused_or_empty(bytes: &[u8]) {
-    let accepted = whatever_the_bytes(bytes);
+    let accepted = read_in_all_formats(bytes);
     let start = String::from_utf8_lossy(&bytes[..bytes.len().min(200)]);
     assert!(accepted.iter().all(|(_, n_events)| *n_events == 0), "{accepted:?} of {start:?}");
 }
@@ -64,38 +64,36 @@ const SEEDS: [&str; 6] = [
 
 #[test]
 fn no_bytes_make_a_reader_panic_or_hang() {
-    let mut chance = ChaCha8Rng::seed_from_u64(30);
+    let mut rng = ChaCha8Rng::seed_from_u64(30);
     for round in 0..rounds(4_000) {
         let mut bytes = SEEDS[round % SEEDS.len()].as_bytes().to_vec();
-        for _ in 0..chance.random_range(0..6) {
-            let place = chance.random_range(0..=bytes.len());
-            match chance.random_range(0..5) {
-                0 => bytes.truncate(place),
-                1 => bytes.insert(place, chance.random()),
-                2 => {
-                    bytes.insert(place, b"{}[]()\"\\#:;^,\n\t -09eNM/"[chance.random_range(0..23)])
-                }
-                3 if place < bytes.len() => {
-                    bytes.remove(place);
+        for _ in 0..rng.random_range(0..6) {
+            let offset = rng.random_range(0..=bytes.len());
+            match rng.random_range(0..5) {
+                0 => bytes.truncate(offset),
+                1 => bytes.insert(offset, rng.random()),
+                2 => bytes.insert(offset, b"{}[]()\"\\#:;^,\n\t -09eNM/"[rng.random_range(0..23)]),
+                3 if offset < bytes.len() => {
+                    bytes.remove(offset);
                 }
                 _ => {
-                    let other = SEEDS[chance.random_range(0..SEEDS.len())].as_bytes();
-                    let from = chance.random_range(0..other.len());
-                    let to = chance.random_range(from..other.len());
-                    bytes.splice(place..place, other[from..to].iter().copied());
+                    let other = SEEDS[rng.random_range(0..SEEDS.len())].as_bytes();
+                    let from = rng.random_range(0..other.len());
+                    let to = rng.random_range(from..other.len());
+                    bytes.splice(offset..offset, other[from..to].iter().copied());
                 }
             }
         }
-        whatever_the_bytes(&bytes);
+        read_in_all_formats(&bytes);
     }
 }
 
 #[test]
 fn noise_is_refused_or_empty() {
-    let mut chance = ChaCha8Rng::seed_from_u64(31);
+    let mut rng = ChaCha8Rng::seed_from_u64(31);
     for length in 0..200 {
         let mut bytes = vec![0; length];
-        chance.fill_bytes(&mut bytes);
+        rng.fill_bytes(&mut bytes);
         assert_refused_or_empty(&bytes);
     }
 }
@@ -135,5 +133,7 @@ fn deep_nesting_of_any_kind_is_refused_at_once() {
         assert!(error.contains("nested more than"), "{opener}: {error}");
     }
     let pairs = "[[".repeat(22) + "1 2" + &"] 1]".repeat(22);
-    whatever_the_bytes(format!("{{:process 0 :type :invoke :f :write :value {pairs}}}").as_bytes());
+    read_in_all_formats(
+        format!("{{:process 0 :type :invoke :f :write :value {pairs}}}").as_bytes(),
+    );
 }

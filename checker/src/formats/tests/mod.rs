@@ -1,27 +1,27 @@
 //! Tests the history formats: what each reader accepts and rejects, and that exports round-trip.
 
-mod arrangements;
 mod edn;
 mod encodings;
 mod export;
 mod fuzz;
+mod json_layouts;
 mod operation_lines;
-mod other;
+mod porcupine;
 
-use super::{Import, ReadOptions, read};
+use super::{ImportedHistory, ReadOptions, read};
 
 /// Reads `text`, detecting its format.
-fn import(text: &str) -> Import {
+fn import(text: &str) -> ImportedHistory {
     read(text.as_bytes(), &ReadOptions::default()).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 /// Returns the error message for an invalid file.
-fn refused(text: &str) -> String {
+fn read_error(text: &str) -> String {
     read(text.as_bytes(), &ReadOptions::default()).expect_err("the file is broken").to_string()
 }
 
 /// Formats each operation as `process f key argument observed outcome`.
-fn told(import: &Import) -> Vec<String> {
+fn describe_operations(import: &ImportedHistory) -> Vec<String> {
     let history = &import.history;
     let value = |value| history.value(value).into_owned();
     let each = history.operations.iter().map(|operation| {

@@ -5,10 +5,10 @@ use std::io::{self, Read};
 
 use insta::assert_snapshot;
 
-use super::{import, refused, told};
-use crate::formats::{Chunking, Format, ReadOptions, detect, operation_lines, read};
+use super::{describe_operations, import, read_error};
+use crate::formats::{ChunkOptions, HistoryFormat, ReadOptions, detect, operation_lines, read};
 
-const USUAL: &str = r#"{"proc":0,"f":"read","key":"17","arg":null,"res":null,"inv":10,"ret":20}
+const CANONICAL_LINES: &str = r#"{"proc":0,"f":"read","key":"17","arg":null,"res":null,"inv":10,"ret":20}
 {"proc":1,"f":"write","key":"17","arg":1,"res":null,"inv":15,"ret":25}
 {"proc":2,"f":"cas","key":"3","arg":[1,-2],"res":true,"inv":16,"ret":26}
 {"proc":3,"f":"cas","key":"17","arg":[1,2],"res":false,"inv":17,"ret":27}
@@ -18,9 +18,9 @@ const USUAL: &str = r#"{"proc":0,"f":"read","key":"17","arg":null,"res":null,"in
 
 #[test]
 fn each_line_is_an_operation() {
-    let import = import(USUAL);
-    assert_eq!(import.format, Format::OperationLines);
-    assert_snapshot!(told(&import).join("\n"), @r"
+    let import = import(CANONICAL_LINES);
+    assert_eq!(import.format, HistoryFormat::OperationLines);
+    assert_snapshot!(describe_operations(&import).join("\n"), @r"
     0 read 17 null null Ok
     1 write 17 1 1 Ok
     2 cas 3 [1,-2] [1,-2] Ok
@@ -42,12 +42,19 @@ fn each_line_is_an_operation() {
 }
 
 #[test]
-fn other_spellings_mean_the_same() {
-    let spaced = USUAL.replace(',', " , ").replace(':', " : ").replace("[1 , -2]", "[ 1 ,-2 ]");
-    assert_eq!(told(&import(&spaced)), told(&import(USUAL)));
+fn whitespace_and_field_order_do_not_matter() {
+    let spaced =
+        CANONICAL_LINES.replace(',', " , ").replace(':', " : ").replace("[1 , -2]", "[ 1 ,-2 ]");
+    assert_eq!(
+        describe_operations(&import(&spaced)),
+        describe_operations(&import(CANONICAL_LINES))
+    );
     let key_last =
         r#"{ "inv":10, "ret":20, "proc":0, "f":"read", "res":null, "key":17, "more":{"a":[]} }"#;
-    assert_eq!(told(&import(key_last)), told(&import(USUAL))[..1]);
+    assert_eq!(
+        describe_operations(&import(key_last)),
+        describe_operations(&import(CANONICAL_LINES))[..1]
+    );
 }
 
 #[test]
@@ -58,7 +65,7 @@ fn values_need_not_be_small_integers() {
 {"proc":0,"f":"read","key":"k","arg":null,"res":18446744073709551615,"inv":70,"ret":80}
 {"proc":0,"f":"cas","key":"k","arg":["ab",null],"res":true,"inv":90,"ret":99}
 {"proc":0,"f":"enqueue","key":"k","arg":7,"res":null,"inv":100,"ret":101}"#;
-    assert_snapshot!(told(&import(lines)).join("\n"), @r#"
+    assert_snapshot!(describe_operations(&import(lines)).join("\n"), @r#"
     0 write k "ab" "ab" Ok
     0 read k null "ab" Ok
     0 read k null true Ok
@@ -71,8 +78,8 @@ fn values_need_not_be_small_integers() {
 #[test]
 fn a_file_is_the_same_in_any_chunks() {
     /// A reader that returns one to seven bytes per call.
-    struct Drops<'a>(&'a [u8], usize);
-    impl Read for Drops<'_> {
+    struct TrickleReader<'a>(&'a [u8], usize);
+    impl Read for TrickleReader<'_> {
         fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
             self.1 = self.1 % 7 + 1;
             let count = self.1.min(into.len()).min(self.0.len());
@@ -81,21 +88,26 @@ fn a_file_is_the_same_in_any_chunks() {
             Ok(count)
         }
     }
-    let history = operation_lines::read(Drops(USUAL.as_bytes(), 0), Chunking::default()).unwrap();
-    assert_eq!(history.operations, import(USUAL).history.operations);
+    let history = operation_lines::read(
+        TrickleReader(CANONICAL_LINES.as_bytes(), 0),
+        ChunkOptions::default(),
+    )
+    .unwrap();
+    assert_eq!(history.operations, import(CANONICAL_LINES).history.operations);
 }
 
 #[test]
-fn a_cut_last_line_is_no_part_of_the_history() {
-    let import = import(&USUAL[..USUAL.len() - 20]);
+fn a_truncated_last_line_is_dropped() {
+    let import = import(&CANONICAL_LINES[..CANONICAL_LINES.len() - 20]);
     assert_eq!(import.history.operations.len(), 5);
     assert_eq!(import.history.cut_line.map(|cut| cut.line), Some(6));
 }
 
 #[test]
-fn what_is_no_operation_is_refused_with_its_line() {
-    let after =
-        |line: &str| refused(&(USUAL.lines().next().unwrap().to_owned() + "\n" + line + "\n"));
+fn an_invalid_operation_is_rejected_with_its_line_number() {
+    let after = |line: &str| {
+        read_error(&(CANONICAL_LINES.lines().next().unwrap().to_owned() + "\n" + line + "\n"))
+    };
     assert_snapshot!(after("what"), @"line 2: invalid operation record: expected a JSON object");
     assert_snapshot!(after(r#"{"proc":1,"f":"read","key":"k","inv":1}"#), @"line 2, column 39: invalid operation record: missing field `ret`");
     assert_snapshot!(after(r#"{"proc":1,"f":"cas","key":"k","arg":1,"res":true,"inv":11,"ret":12}"#), @"line 2: invalid operation: the value of a `cas` must be a pair, `[expected new]`");
@@ -114,14 +126,14 @@ fn a_process_does_one_thing_at_a_time() {
         )
     };
     let two_open = row(5, 10, "20") + &row(5, 19, "30");
-    assert_snapshot!(refused(&two_open), @"line 2: process 5 invokes `read` while its operation from line 1 is still pending; a \
+    assert_snapshot!(read_error(&two_open), @"line 2: process 5 invokes `read` while its operation from line 1 is still pending; a \
          process can run only one operation at a time");
     let retired = row(1 << 40, 10, "null") + &row(1 << 40, 19, "30");
-    assert_snapshot!(refused(&retired), @"line 2: process 1099511627776 invokes `read` after its previous operation ended in \
+    assert_snapshot!(read_error(&retired), @"line 2: process 1099511627776 invokes `read` after its previous operation ended in \
          `info` on line 1; after `info`, a client must continue under a new process number");
     // Lines that are not sorted by invocation time are validated after the whole file is read.
     let unordered = row(1, 100, "200") + &row(5, 10, "20") + &row(5, 19, "30");
-    assert_snapshot!(refused(&unordered), @"line 3: process 5 invokes `read` while its operation from line 2 is still pending; a \
+    assert_snapshot!(read_error(&unordered), @"line 3: process 5 invokes `read` while its operation from line 2 is still pending; a \
          process can run only one operation at a time");
     let fine = row(1, 100, "200") + &row(5, 10, "20") + &row(5, 20, "30") + &row(1, 50, "100");
     assert_eq!(import(&fine).history.operations.len(), 4);
@@ -130,13 +142,13 @@ fn a_process_does_one_thing_at_a_time() {
 #[test]
 fn a_line_past_the_bound_is_refused_before_it_is_stored() {
     let endless = io::repeat(b' ').take(64 << 20);
-    let error = operation_lines::read(endless, Chunking::default()).unwrap_err();
+    let error = operation_lines::read(endless, ChunkOptions::default()).unwrap_err();
     assert_eq!(error.to_string(), "line 1: the line is longer than 16777216 bytes");
 }
 
 #[test]
 fn a_format_can_be_forced() {
-    let options = ReadOptions { format: Some(Format::Squall), ..ReadOptions::default() };
-    assert!(read(USUAL.as_bytes(), &options).is_err());
-    assert_eq!(detect(USUAL.as_bytes()), Format::OperationLines);
+    let options = ReadOptions { format: Some(HistoryFormat::Squall), ..ReadOptions::default() };
+    assert!(read(CANONICAL_LINES.as_bytes(), &options).is_err());
+    assert_eq!(detect(CANONICAL_LINES.as_bytes()), HistoryFormat::OperationLines);
 }

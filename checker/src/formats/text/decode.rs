@@ -6,20 +6,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use flate2::bufread::MultiGzDecoder;
 
-use super::{Findings, Source, Text};
+use super::{ByteSource, PeekedSource, ReadDiagnostics};
 use crate::history::binary::MAGIC;
 
-const GZIP: &[u8] = &[0x1f, 0x8b];
-const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+const UTF8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// Maximum number of encoding layers to remove. Gzipped UTF-16 has two, and three if gzipped again.
-const STEPS_MAX: usize = 4;
+const LAYERS_MAX: usize = 4;
 
 /// Buffer size for compressed or UTF-16 input.
 const READ_BYTES: usize = 64 << 10;
 
 /// A gzip file may decompress to this many bytes, plus [`EXPANSION_MAX`] per compressed byte.
-const UNPACKED_BYTES_FREE: u64 = 64 << 20;
+const BASE_ALLOWANCE_BYTES: u64 = 64 << 20;
 
 /// Maximum decompression ratio. Histories compress by a factor of 10 to 100. Blank lines or
 /// comments compress further, and a small file of them would keep a reader busy for minutes.
@@ -27,68 +27,71 @@ const EXPANSION_MAX: u64 = 200;
 
 /// Base allowance for a gzip stream inside another. Such a stream hardly compresses again unless it
 /// is a long series of empty archives, each of which is slow to open.
-const INNER_BYTES_FREE: u64 = 1 << 20;
+const INNER_ALLOWANCE_BYTES: u64 = 1 << 20;
 const INNER_EXPANSION_MAX: u64 = 20;
 
 /// Maximum run of white space in a gzip file. Empty lines are the slowest input to read.
 const BLANK_BYTES_MAX: usize = 4 << 20;
 
 /// Wraps the source in the decoders that are needed to yield plain UTF-8.
-pub(super) fn decoded<'a>(mut text: Text<'a>, findings: &Findings) -> io::Result<Text<'a>> {
+pub(super) fn decode_to_utf8<'a>(
+    mut text: PeekedSource<'a>,
+    diagnostics: &ReadDiagnostics,
+) -> io::Result<PeekedSource<'a>> {
     // Counts only the outermost gzip stream, so that compressing twice does not multiply the limit.
     let mut packed_bytes: Option<Arc<AtomicU64>> = None;
-    for _ in 0..STEPS_MAX {
+    for _ in 0..LAYERS_MAX {
         let head = &text.head;
-        let source: Source<'a> = if head.starts_with(&MAGIC) {
+        let source: ByteSource<'a> = if head.starts_with(&MAGIC) {
             break;
-        } else if head.starts_with(GZIP) {
+        } else if head.starts_with(GZIP_MAGIC) {
             let count = Arc::new(AtomicU64::new(0));
             let outer = packed_bytes.clone();
             let packed_bytes = packed_bytes.get_or_insert_with(|| count.clone()).clone();
-            let packed = Counted { source: text.into_source(), count, outer };
-            Box::new(Unpacked {
+            let packed = CountingReader { source: text.into_source(), count, outer };
+            Box::new(GzipReader {
                 source: MultiGzDecoder::new(BufReader::with_capacity(READ_BYTES, packed)),
-                packed_bytes,
-                unpacked_bytes: 0,
+                compressed_bytes: packed_bytes,
+                decompressed_bytes: 0,
                 blank_bytes: 0,
-                findings: findings.clone(),
+                diagnostics: diagnostics.clone(),
                 ended: false,
             })
-        } else if let Some(order) = utf16_order(head) {
-            findings.note("the file was decoded as UTF-16");
-            Box::new(Utf16::new(text.into_source(), order))
+        } else if let Some(order) = detect_utf16(head) {
+            diagnostics.add_note("the file was decoded as UTF-16");
+            Box::new(Utf16Reader::new(text.into_source(), order))
         } else {
             break;
         };
-        text = Text::peek(source)?;
+        text = PeekedSource::peek(source)?;
     }
-    if text.head.starts_with(GZIP) {
+    if text.head.starts_with(GZIP_MAGIC) {
         return Err(io::Error::other(format!(
-            "the file has more than {STEPS_MAX} nested layers of gzip; decompress it first"
+            "the file has more than {LAYERS_MAX} nested layers of gzip; decompress it first"
         )));
     }
-    if text.head.starts_with(UTF8_MARK) {
-        text.head.drain(..UTF8_MARK.len());
+    if text.head.starts_with(UTF8_BOM) {
+        text.head.drain(..UTF8_BOM.len());
     }
     let has = |byte| memchr::memchr(byte, &text.head).is_some();
     if has(b'\r') && !has(b'\n') && !text.head.starts_with(&MAGIC) {
-        text = Text::peek(Box::new(ReturnsOnly(text.into_source())))?;
+        text = PeekedSource::peek(Box::new(CrToLfReader(text.into_source())))?;
     }
     Ok(text)
 }
 
 /// A reader that converts classic Mac OS line endings (a lone carriage return) to newlines.
-struct ReturnsOnly<S>(S);
+struct CrToLfReader<S>(S);
 
-impl<S: Read> Read for ReturnsOnly<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(into)?;
-        into[..count].iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
+impl<S: Read> Read for CrToLfReader<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(buffer)?;
+        buffer[..count].iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
         Ok(count)
     }
 }
 
-fn expands_too_much(factor: u64) -> io::Error {
+fn expansion_limit_error(factor: u64) -> io::Error {
     io::Error::other(format!(
         "the gzip file expands to more than {factor} times its size, which exceeds the \
          decompression limit; if it really is a history, type `gzip -dc FILE | squall check -`"
@@ -96,45 +99,45 @@ fn expands_too_much(factor: u64) -> io::Error {
 }
 
 /// A reader that counts the compressed bytes of a gzip stream.
-struct Counted<S> {
+struct CountingReader<S> {
     source: S,
     count: Arc<AtomicU64>,
     /// Byte count of the outermost gzip stream, if this stream is nested in it.
     outer: Option<Arc<AtomicU64>>,
 }
 
-impl<S: Read> Read for Counted<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let count = self.source.read(into)?;
+impl<S: Read> Read for CountingReader<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
         let total = self.count.fetch_add(count as u64, Ordering::Relaxed);
         let outer = self.outer.as_ref().map(|outer| outer.load(Ordering::Relaxed));
-        if outer.is_some_and(|outer| total > INNER_BYTES_FREE + INNER_EXPANSION_MAX * outer) {
-            return Err(expands_too_much(INNER_EXPANSION_MAX));
+        if outer.is_some_and(|outer| total > INNER_ALLOWANCE_BYTES + INNER_EXPANSION_MAX * outer) {
+            return Err(expansion_limit_error(INNER_EXPANSION_MAX));
         }
         Ok(count)
     }
 }
 
 /// A gzip decoder with expansion limits. A truncated file ends normally, with a note for the user.
-struct Unpacked<S> {
+struct GzipReader<S> {
     source: MultiGzDecoder<S>,
-    packed_bytes: Arc<AtomicU64>,
-    unpacked_bytes: u64,
+    compressed_bytes: Arc<AtomicU64>,
+    decompressed_bytes: u64,
     /// Total size of the latest consecutive reads that returned only white space.
     blank_bytes: usize,
-    findings: Findings,
+    diagnostics: ReadDiagnostics,
     ended: bool,
 }
 
-impl<S: io::BufRead> Read for Unpacked<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+impl<S: io::BufRead> Read for GzipReader<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.ended {
             return Ok(0);
         }
-        match self.source.read(into) {
+        match self.source.read(buffer) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                 self.ended = true;
-                self.findings.note("the gzip file is truncated");
+                self.diagnostics.add_note("the gzip file is truncated");
                 Ok(0)
             }
             Err(error)
@@ -145,7 +148,7 @@ impl<S: io::BufRead> Read for Unpacked<S> {
             Ok(count) => {
                 // In UTF-16, each white space byte comes with a zero byte.
                 let is_blank = |byte: &u8| byte.is_ascii_whitespace() || *byte == 0;
-                let is_blank = into[..count].iter().all(is_blank);
+                let is_blank = buffer[..count].iter().all(is_blank);
                 self.blank_bytes = if is_blank { self.blank_bytes + count } else { 0 };
                 if self.blank_bytes > BLANK_BYTES_MAX {
                     return Err(io::Error::other(format!(
@@ -153,10 +156,10 @@ impl<S: io::BufRead> Read for Unpacked<S> {
                         BLANK_BYTES_MAX >> 20
                     )));
                 }
-                self.unpacked_bytes += count as u64;
-                let packed_bytes = self.packed_bytes.load(Ordering::Relaxed);
-                if self.unpacked_bytes > UNPACKED_BYTES_FREE + EXPANSION_MAX * packed_bytes {
-                    return Err(expands_too_much(EXPANSION_MAX));
+                self.decompressed_bytes += count as u64;
+                let packed_bytes = self.compressed_bytes.load(Ordering::Relaxed);
+                if self.decompressed_bytes > BASE_ALLOWANCE_BYTES + EXPANSION_MAX * packed_bytes {
+                    return Err(expansion_limit_error(EXPANSION_MAX));
                 }
                 Ok(count)
             }
@@ -166,46 +169,50 @@ impl<S: io::BufRead> Read for Unpacked<S> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Order {
-    LowFirst,
-    HighFirst,
+enum Utf16ByteOrder {
+    LittleEndian,
+    BigEndian,
 }
 
 /// Returns the byte order if the file is UTF-16. Without a byte order mark, it is detected from
 /// leading ASCII characters, since histories start with brackets, quotes or digits.
-fn utf16_order(head: &[u8]) -> Option<Order> {
+fn detect_utf16(head: &[u8]) -> Option<Utf16ByteOrder> {
     let is_ascii = |byte: u8| matches!(byte, b'\t' | b'\n' | b'\r' | 0x20..=0x7e);
     match *head {
         // No text starts with NUL, so this is the UTF-32 byte order mark.
         [0xff, 0xfe, 0, 0, ..] => None,
-        [0xff, 0xfe, ..] => Some(Order::LowFirst),
-        [0xfe, 0xff, ..] => Some(Order::HighFirst),
-        [first, 0, second, 0, ..] if is_ascii(first) && is_ascii(second) => Some(Order::LowFirst),
-        [0, first, 0, second, ..] if is_ascii(first) && is_ascii(second) => Some(Order::HighFirst),
+        [0xff, 0xfe, ..] => Some(Utf16ByteOrder::LittleEndian),
+        [0xfe, 0xff, ..] => Some(Utf16ByteOrder::BigEndian),
+        [first, 0, second, 0, ..] if is_ascii(first) && is_ascii(second) => {
+            Some(Utf16ByteOrder::LittleEndian)
+        }
+        [0, first, 0, second, ..] if is_ascii(first) && is_ascii(second) => {
+            Some(Utf16ByteOrder::BigEndian)
+        }
         _ => None,
     }
 }
 
 /// A reader that converts UTF-16 to UTF-8. An unpaired surrogate becomes U+FFFD.
-struct Utf16<S> {
+struct Utf16Reader<S> {
     source: S,
-    order: Order,
+    order: Utf16ByteOrder,
     /// Input that is not decoded yet: an odd byte, or the first half of a surrogate pair.
     raw: Vec<u8>,
     text: Vec<u8>,
-    given: usize,
+    consumed: usize,
     begun: bool,
     ended: bool,
 }
 
-impl<S: Read> Utf16<S> {
-    fn new(source: S, order: Order) -> Utf16<S> {
-        Utf16 {
+impl<S: Read> Utf16Reader<S> {
+    fn new(source: S, order: Utf16ByteOrder) -> Utf16Reader<S> {
+        Utf16Reader {
             source,
             order,
             raw: Vec::new(),
             text: Vec::new(),
-            given: 0,
+            consumed: 0,
             begun: false,
             ended: false,
         }
@@ -216,9 +223,8 @@ impl<S: Read> Utf16<S> {
         let wanted = (READ_BYTES - self.raw.len()) as u64;
         let is_end = self.source.by_ref().take(wanted).read_to_end(&mut self.raw)? == 0;
         let unit = |pair: &[u8]| match (self.order, pair) {
-            (Order::LowFirst, &[low, high]) | (Order::HighFirst, &[high, low]) => {
-                u16::from_le_bytes([low, high])
-            }
+            (Utf16ByteOrder::LittleEndian, &[low, high])
+            | (Utf16ByteOrder::BigEndian, &[high, low]) => u16::from_le_bytes([low, high]),
             _ => 0,
         };
         // A truncated file may end in an odd byte, which is dropped.
@@ -235,20 +241,20 @@ impl<S: Read> Utf16<S> {
         self.begun = true;
         self.text.clear();
         self.text.extend_from_slice(text.as_bytes());
-        self.given = 0;
+        self.consumed = 0;
         self.raw.drain(..whole);
         Ok(!is_end)
     }
 }
 
-impl<S: Read> Read for Utf16<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.given == self.text.len() && !self.ended {
+impl<S: Read> Read for Utf16Reader<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.consumed == self.text.len() && !self.ended {
             self.ended = !self.fill()?;
         }
-        let count = into.len().min(self.text.len() - self.given);
-        into[..count].copy_from_slice(&self.text[self.given..][..count]);
-        self.given += count;
+        let count = buffer.len().min(self.text.len() - self.consumed);
+        buffer[..count].copy_from_slice(&self.text[self.consumed..][..count]);
+        self.consumed += count;
         Ok(count)
     }
 }

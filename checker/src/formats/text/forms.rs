@@ -6,81 +6,81 @@
 
 use std::io::{self, Read};
 
-use super::{Findings, read_more};
-use crate::formats::edn::reader::{Item, Reader};
-use crate::history::CutLine;
+use super::{ReadDiagnostics, read_more};
+use crate::formats::edn::reader::{EdnItem, EdnReader};
+use crate::history::TruncatedLine;
 use crate::history::read::LINE_BYTES_MAX;
-use crate::scanner::text_length;
+use crate::scanner::json_string_len;
 
 /// A reader of EDN that ends after the last complete form.
-pub(super) struct Forms<S> {
+pub(super) struct CompleteFormsReader<S> {
     source: S,
-    findings: Findings,
+    diagnostics: ReadDiagnostics,
     input: Vec<u8>,
     /// Offsets in `input`: bytes passed on, end of the last complete form, and bytes scanned.
-    given: usize,
-    whole: usize,
-    seen: usize,
+    consumed: usize,
+    complete: usize,
+    scanned: usize,
     /// Line number at offset `complete`.
     line: u64,
     ended: bool,
     depth: usize,
     /// The closing bracket of the vector or list that encloses all forms, if there is one.
     closer: Option<u8>,
-    gave_up: bool,
+    is_passthrough: bool,
 }
 
-impl<S: Read> Forms<S> {
-    pub(super) fn new(source: S, findings: &Findings) -> Forms<S> {
-        Forms {
+impl<S: Read> CompleteFormsReader<S> {
+    pub(super) fn new(source: S, diagnostics: &ReadDiagnostics) -> CompleteFormsReader<S> {
+        CompleteFormsReader {
             source,
-            findings: findings.clone(),
+            diagnostics: diagnostics.clone(),
             input: Vec::new(),
-            given: 0,
-            whole: 0,
-            seen: 0,
+            consumed: 0,
+            complete: 0,
+            scanned: 0,
             line: 1,
             ended: false,
             depth: 0,
             closer: None,
-            gave_up: false,
+            is_passthrough: false,
         }
     }
 
     fn fill(&mut self) -> io::Result<()> {
-        self.input.drain(..self.given);
-        self.whole -= self.given;
-        self.seen -= self.given;
-        self.given = 0;
+        self.input.drain(..self.consumed);
+        self.complete -= self.consumed;
+        self.scanned -= self.consumed;
+        self.consumed = 0;
         self.ended = !read_more(&mut self.source, &mut self.input)?;
-        if !self.gave_up {
-            self.look();
+        if !self.is_passthrough {
+            self.scan_forms();
         }
-        if self.input.len() - self.whole > LINE_BYTES_MAX {
-            self.gave_up = true;
+        if self.input.len() - self.complete > LINE_BYTES_MAX {
+            self.is_passthrough = true;
         }
-        if self.gave_up {
-            self.whole = self.input.len();
-            self.seen = self.whole;
+        if self.is_passthrough {
+            self.complete = self.input.len();
+            self.scanned = self.complete;
         } else if self.ended {
-            self.end();
+            self.handle_tail();
         }
         Ok(())
     }
 
     /// Scans the new input and advances `complete` to the end of the last complete form.
-    fn look(&mut self) {
+    fn scan_forms(&mut self) {
         let base = |closer: Option<u8>| usize::from(closer.is_some());
-        let mut whole = self.whole;
-        while let Some(&byte) = self.input.get(self.seen) {
-            let rest = &self.input[self.seen..];
+        let mut complete = self.complete;
+        while let Some(&byte) = self.input.get(self.scanned) {
+            let rest = &self.input[self.scanned..];
             let length = match byte {
-                b'"' => text_length(rest),
+                b'"' => json_string_len(rest),
                 b';' => memchr::memchr(b'\n', rest),
                 b'#' | b'/' | b'`' if self.depth == base(self.closer) => match comment_length(rest)
                 {
                     Some(length) => {
-                        self.input[self.seen..][..length].fill(b' ');
+                        self.input[self.scanned..][..length].fill(b' ');
                         Some(length)
                     }
                     None if rest.len() == 1 || (is_comment(rest) && !self.ended) => None,
@@ -90,7 +90,7 @@ impl<S: Read> Forms<S> {
                 b'[' | b'(' if self.depth == 0 => {
                     self.closer = Some(if byte == b'[' { b']' } else { b')' });
                     self.depth = 1;
-                    whole = self.seen + 1;
+                    complete = self.scanned + 1;
                     Some(1)
                 }
                 b'[' | b'(' | b'{' => {
@@ -103,28 +103,29 @@ impl<S: Read> Forms<S> {
                         self.closer = None;
                     }
                     if self.depth == base(self.closer) {
-                        whole = self.seen + 1;
+                        complete = self.scanned + 1;
                     }
                     Some(1)
                 }
                 _ => Some(1),
             };
             match length {
-                Some(length) => self.seen += length,
+                Some(length) => self.scanned += length,
                 None => break,
             }
         }
-        self.line += memchr::memchr_iter(b'\n', &self.input[self.whole..whole]).count() as u64;
-        self.whole = whole;
+        self.line +=
+            memchr::memchr_iter(b'\n', &self.input[self.complete..complete]).count() as u64;
+        self.complete = complete;
     }
 
     /// Handles the bytes after the last complete form of the file.
-    fn end(&mut self) {
-        let rest = &self.input[self.whole..];
-        let mut reader = Reader::new(rest, 1);
-        match reader.item(None, 0) {
-            Ok(Item::End) if self.closer.is_some() => {
-                self.findings.note("the file is truncated: its closing bracket is missing")
+    fn handle_tail(&mut self) {
+        let rest = &self.input[self.complete..];
+        let mut reader = EdnReader::new(rest, 1);
+        match reader.read_item(None, 0) {
+            Ok(EdnItem::Eof) if self.closer.is_some() => {
+                self.diagnostics.add_note("the file is truncated: its closing bracket is missing")
             }
             // The parser ran out of input, so the form is truncated. But a form that contains a
             // second operation is malformed rather than truncated.
@@ -135,11 +136,11 @@ impl<S: Read> Forms<S> {
                 let blank = rest.len() - rest.trim_ascii_start().len();
                 let line = self.line + memchr::memchr_iter(b'\n', &rest[..blank]).count() as u64;
                 let bytes = rest.trim_ascii().len();
-                self.findings.cut(CutLine { line, bytes });
-                self.input.truncate(self.whole + blank);
+                self.diagnostics.set_truncated_line(TruncatedLine { line, bytes });
+                self.input.truncate(self.complete + blank);
             }
             Ok(_) | Err(_) => {
-                self.whole = self.input.len();
+                self.complete = self.input.len();
                 return;
             }
         }
@@ -147,18 +148,18 @@ impl<S: Read> Forms<S> {
             // The newline ends any comment that would otherwise hide the bracket.
             self.input.extend_from_slice(&[b'\n', closer]);
         }
-        self.whole = self.input.len();
+        self.complete = self.input.len();
     }
 }
 
-impl<S: Read> Read for Forms<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.given == self.whole && !self.ended {
+impl<S: Read> Read for CompleteFormsReader<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.consumed == self.complete && !self.ended {
             self.fill()?;
         }
-        let count = into.len().min(self.whole - self.given);
-        into[..count].copy_from_slice(&self.input[self.given..][..count]);
-        self.given += count;
+        let count = buffer.len().min(self.complete - self.consumed);
+        buffer[..count].copy_from_slice(&self.input[self.consumed..][..count]);
+        self.consumed += count;
         Ok(count)
     }
 }

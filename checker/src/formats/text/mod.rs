@@ -5,7 +5,7 @@
 //! preserve line numbers. [`ReadDiagnostics`] records what they changed or found missing.
 
 mod decode;
-mod findings;
+mod diagnostics;
 mod forms;
 mod numbered;
 mod objects;
@@ -13,17 +13,17 @@ mod wrapper;
 
 use std::io::{self, Cursor, Read};
 
-pub(super) use self::findings::{Findings, Open};
-use self::forms::Forms;
-pub(super) use self::numbered::without_numbers;
-use self::objects::Objects;
-pub(super) use self::objects::{has_prefix, whole};
+pub(super) use self::diagnostics::{FileAmbiguities, ReadDiagnostics};
+use self::forms::CompleteFormsReader;
+pub(super) use self::numbered::strip_line_numbers;
+use self::objects::JsonLinesAdapter;
+pub(super) use self::objects::{float_to_integer, has_log_prefix};
 
 /// Number of leading bytes that are buffered to detect the format.
 const HEAD_BYTES: usize = 64 << 10;
 
 /// A boxed reader that can be sent to another thread.
-pub(super) type Source<'a> = Box<dyn Read + Send + 'a>;
+pub(super) type ByteSource<'a> = Box<dyn Read + Send + 'a>;
 
 /// Range of read sizes. Reads start small for short files and grow for long ones.
 const READ_BYTES: std::ops::RangeInclusive<usize> = (8 << 10)..=(256 << 10);
@@ -47,63 +47,77 @@ fn read_more(source: &mut impl Read, input: &mut Vec<u8>) -> io::Result<bool> {
 }
 
 /// A byte source whose first bytes are buffered for format detection.
-pub(super) struct Text<'a> {
+pub(super) struct PeekedSource<'a> {
     /// The first bytes, or the whole file if it is short.
     pub(super) head: Vec<u8>,
-    rest: Source<'a>,
+    rest: ByteSource<'a>,
 }
 
-impl<'a> Text<'a> {
+impl<'a> PeekedSource<'a> {
     /// Opens a source, decompressing it and converting it to UTF-8 as needed.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn open(source: impl Read + Send + 'a, findings: &Findings) -> io::Result<Text<'a>> {
-        decode::decoded(Text::peek(Box::new(source))?, findings)
+    pub(super) fn open(
+        source: impl Read + Send + 'a,
+        diagnostics: &ReadDiagnostics,
+    ) -> io::Result<PeekedSource<'a>> {
+        decode::decode_to_utf8(PeekedSource::peek(Box::new(source))?, diagnostics)
     }
 
     /// Wraps bytes that are entirely in memory.
-    pub(super) fn of(head: Vec<u8>) -> Text<'static> {
-        Text { head, rest: Box::new(io::empty()) }
+    pub(super) fn from_bytes(head: Vec<u8>) -> PeekedSource<'static> {
+        PeekedSource { head, rest: Box::new(io::empty()) }
     }
 
     /// Reformats JSON as one object per line, without adding missing timestamps.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn objects_unchanged(self, findings: &Findings) -> io::Result<Text<'a>> {
-        Text::peek(Box::new(Objects::new(self.into_source(), findings).unchanged()))
+    pub(super) fn into_raw_json_lines(
+        self,
+        diagnostics: &ReadDiagnostics,
+    ) -> io::Result<PeekedSource<'a>> {
+        PeekedSource::peek(Box::new(
+            JsonLinesAdapter::new(self.into_source(), diagnostics).without_synthetic_times(),
+        ))
     }
 
     /// Reformats JSON as one object per line.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn objects(self, findings: &Findings) -> io::Result<Text<'a>> {
-        Text::peek(Box::new(Objects::new(self.into_source(), findings)))
+    pub(super) fn into_json_lines(
+        self,
+        diagnostics: &ReadDiagnostics,
+    ) -> io::Result<PeekedSource<'a>> {
+        PeekedSource::peek(Box::new(JsonLinesAdapter::new(self.into_source(), diagnostics)))
     }
 
     /// Drops the last EDN form if it is truncated.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn forms(self, findings: &Findings) -> io::Result<Text<'a>> {
-        Text::peek(Box::new(Forms::new(self.into_source(), findings)))
+    pub(super) fn into_complete_forms(
+        self,
+        diagnostics: &ReadDiagnostics,
+    ) -> io::Result<PeekedSource<'a>> {
+        PeekedSource::peek(Box::new(CompleteFormsReader::new(self.into_source(), diagnostics)))
     }
 
     /// Buffers the first bytes of a source without decoding it.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(super) fn peek(mut source: Source<'a>) -> io::Result<Text<'a>> {
+    pub(super) fn peek(mut source: ByteSource<'a>) -> io::Result<PeekedSource<'a>> {
         // Most files are short, but an empty buffer would cause many tiny reads.
         let mut head = Vec::with_capacity(*READ_BYTES.start());
         source.by_ref().take(HEAD_BYTES as u64).read_to_end(&mut head)?;
-        Ok(Text { head, rest: source })
+        Ok(PeekedSource { head, rest: source })
     }
 
     /// Returns a reader over all bytes, including the buffered ones.
-    pub(super) fn into_source(self) -> Source<'a> {
+    pub(super) fn into_source(self) -> ByteSource<'a> {
         Box::new(Cursor::new(self.head).chain(self.rest))
     }
 }

@@ -3,16 +3,16 @@
 
 use std::io::{self, Read};
 
-use super::Text;
+use super::PeekedSource;
 
 /// Number of leading lines examined to detect line numbers.
-const LINES_SEEN: usize = 50;
+const SAMPLE_LINES: usize = 50;
 
 /// Returns `head` without its line numbers; `None` unless the lines are numbered consecutively.
-pub(in crate::formats) fn without_numbers(head: &[u8]) -> Option<Vec<u8>> {
+pub(in crate::formats) fn strip_line_numbers(head: &[u8]) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(head).ok()?;
     let mut last: Option<u64> = None;
-    for line in text.lines().take(LINES_SEEN).filter(|line| !line.trim().is_empty()) {
+    for line in text.lines().take(SAMPLE_LINES).filter(|line| !line.trim().is_empty()) {
         let line = line.trim_start_matches(is_before_number);
         let end = line.find(|c: char| !c.is_ascii_digit())?;
         let number: u64 = line[..end].parse().ok()?;
@@ -24,7 +24,9 @@ pub(in crate::formats) fn without_numbers(head: &[u8]) -> Option<Vec<u8>> {
     }
     last?;
     let mut rest = Vec::new();
-    Unnumbered { source: head, place: Place::Blank }.read_to_end(&mut rest).ok()?;
+    LineNumberStripper { source: head, state: LineNumberState::Prefix }
+        .read_to_end(&mut rest)
+        .ok()?;
     Some(rest)
 }
 
@@ -35,8 +37,8 @@ fn is_before_number(c: char) -> bool {
 
 /// The position of the next byte relative to the line number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
-    Blank,
+enum LineNumberState {
+    Prefix,
     Number,
     /// Between the number and the line's text.
     Gap,
@@ -44,43 +46,47 @@ enum Place {
 }
 
 /// A reader that removes the number from each line.
-struct Unnumbered<S> {
+struct LineNumberStripper<S> {
     source: S,
-    place: Place,
+    state: LineNumberState,
 }
 
-impl<S> Unnumbered<S> {
+impl<S> LineNumberStripper<S> {
     /// Advances the state by one byte, and returns whether that byte belongs in the output.
-    fn keeps(&mut self, byte: u8) -> bool {
-        self.place = match (self.place, byte) {
+    fn accept_byte(&mut self, byte: u8) -> bool {
+        self.state = match (self.state, byte) {
             (_, b'\n') => {
-                self.place = Place::Blank;
+                self.state = LineNumberState::Prefix;
                 return true;
             }
-            (Place::Blank, _) if is_before_number(char::from(byte)) => Place::Blank,
-            (Place::Blank | Place::Number, b'0'..=b'9') => Place::Number,
-            (Place::Number, b':' | b'\t') => {
-                self.place = Place::Text;
+            (LineNumberState::Prefix, _) if is_before_number(char::from(byte)) => {
+                LineNumberState::Prefix
+            }
+            (LineNumberState::Prefix | LineNumberState::Number, b'0'..=b'9') => {
+                LineNumberState::Number
+            }
+            (LineNumberState::Number, b':' | b'\t') => {
+                self.state = LineNumberState::Text;
                 return false;
             }
-            (Place::Number, b'.' | b')' | b']') => Place::Gap,
-            (Place::Number | Place::Gap, b'|') => Place::Gap,
-            (Place::Number | Place::Gap, b' ') => Place::Gap,
-            _ => Place::Text,
+            (LineNumberState::Number, b'.' | b')' | b']') => LineNumberState::Gap,
+            (LineNumberState::Number | LineNumberState::Gap, b'|') => LineNumberState::Gap,
+            (LineNumberState::Number | LineNumberState::Gap, b' ') => LineNumberState::Gap,
+            _ => LineNumberState::Text,
         };
-        self.place == Place::Text
+        self.state == LineNumberState::Text
     }
 }
 
-impl<S: Read> Read for Unnumbered<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+impl<S: Read> Read for LineNumberStripper<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let count = self.source.read(into)?;
+            let count = self.source.read(buffer)?;
             let mut kept = 0;
-            for place in 0..count {
-                let byte = into[place];
-                if self.keeps(byte) {
-                    into[kept] = byte;
+            for index in 0..count {
+                let byte = buffer[index];
+                if self.accept_byte(byte) {
+                    buffer[kept] = byte;
                     kept += 1;
                 }
             }
@@ -91,13 +97,16 @@ impl<S: Read> Read for Unnumbered<S> {
     }
 }
 
-impl<'a> Text<'a> {
+impl<'a> PeekedSource<'a> {
     /// Returns the same source without its line numbers.
     ///
     /// # Errors
     /// Fails if the first bytes cannot be read.
-    pub(in crate::formats) fn unnumbered(self) -> io::Result<Text<'a>> {
-        Text::peek(Box::new(Unnumbered { source: self.into_source(), place: Place::Blank }))
+    pub(in crate::formats) fn into_unnumbered(self) -> io::Result<PeekedSource<'a>> {
+        PeekedSource::peek(Box::new(LineNumberStripper {
+            source: self.into_source(),
+            state: LineNumberState::Prefix,
+        }))
     }
 }
 
@@ -108,7 +117,7 @@ mod tests {
     #[test]
     fn numbers_that_count_the_lines_are_taken_away_and_no_others() {
         let rest = |text: &str| {
-            without_numbers(text.as_bytes()).map(|rest| String::from_utf8(rest).unwrap())
+            strip_line_numbers(text.as_bytes()).map(|rest| String::from_utf8(rest).unwrap())
         };
         for text in ["     1\t0 x\n     2\t1 y\n", "7:0 x\n8:1 y\n", " 9  0 x\n10  1 y\n"] {
             assert_eq!(rest(text).as_deref(), Some("0 x\n1 y\n"), "{text}");

@@ -18,14 +18,14 @@ use std::io::{self, Read};
 
 use serde::de::IgnoredAny;
 
-pub(in crate::formats) use self::lines::has_prefix;
-use self::lines::{Line, kind_of, plain_lines};
-pub(in crate::formats) use self::numbers::whole;
-use self::scan::{Scan, Scanned};
-use self::untimed::Untimed;
-use super::{Findings, read_more};
-use crate::escape::visible;
-use crate::history::error::{ReadError, ReadErrorKind};
+pub(in crate::formats) use self::lines::has_log_prefix;
+use self::lines::{NonObjectText, classify_text, measure_plain_lines};
+pub(in crate::formats) use self::numbers::float_to_integer;
+use self::scan::{ObjectScanStatus, ObjectScanner};
+use self::untimed::TimestampInserter;
+use super::{ReadDiagnostics, read_more};
+use crate::escape::printable;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
 use crate::history::read::LINE_BYTES_MAX;
 
 /// Number of output bytes to buffer before returning them.
@@ -38,18 +38,18 @@ const DIRECT_BYTES_MIN: usize = if cfg!(test) { 1 } else { 16 << 10 };
 const SHOWN_CHARS_MAX: usize = 40;
 
 /// Reformatted lines that wait to be read.
-struct Out {
+struct OutputLines {
     text: Vec<u8>,
-    given: usize,
+    consumed: usize,
     /// Number of the next output line.
     line: u64,
     /// Whether some object was emitted on a later line than in the file.
     has_moved: bool,
 }
 
-impl Out {
+impl OutputLines {
     /// Appends blank lines until the next output line is `line`.
-    fn pad(&mut self, line: u64) {
+    fn pad_to_line(&mut self, line: u64) {
         while self.line < line {
             self.text.push(b'\n');
             self.line += 1;
@@ -57,40 +57,40 @@ impl Out {
     }
 
     /// Appends `text` at its original line number, or as soon after it as possible.
-    fn write(&mut self, text: &[u8], line: u64, has_end: bool) {
-        self.pad(line);
+    fn write_at_line(&mut self, text: &[u8], line: u64, with_newline: bool) {
+        self.pad_to_line(line);
         self.has_moved |= self.line > line;
         self.text.extend_from_slice(text);
-        if has_end {
+        if with_newline {
             self.text.push(b'\n');
             self.line += 1;
         }
     }
 
     /// Moves pending output into `buffer`, and returns the number of bytes moved.
-    fn give(&mut self, into: &mut [u8]) -> usize {
-        let count = into.len().min(self.text.len() - self.given);
-        into[..count].copy_from_slice(&self.text[self.given..][..count]);
-        self.given += count;
-        if self.given == self.text.len() {
+    fn drain_into(&mut self, buffer: &mut [u8]) -> usize {
+        let count = buffer.len().min(self.text.len() - self.consumed);
+        buffer[..count].copy_from_slice(&self.text[self.consumed..][..count]);
+        self.consumed += count;
+        if self.consumed == self.text.len() {
             self.text.clear();
-            self.given = 0;
+            self.consumed = 0;
         }
         count
     }
 }
 
 /// A reader that reformats a stream of JSON objects as one object per line.
-pub(super) struct Objects<S> {
+pub(super) struct JsonLinesAdapter<S> {
     source: S,
-    findings: Findings,
+    diagnostics: ReadDiagnostics,
     /// Buffered input. The bytes before `offset` are already processed.
     input: Vec<u8>,
-    place: usize,
+    offset: usize,
     ended: bool,
     /// Number of bytes from `offset` on that can be passed through unchanged.
-    plain: usize,
-    out: Out,
+    plain_bytes: usize,
+    out: OutputLines,
     /// Line number at `offset`, starting at 1.
     line: u64,
     /// Whether only white space precedes `offset` on its line.
@@ -99,109 +99,109 @@ pub(super) struct Objects<S> {
     /// Whether some object had a prefix. The file is then a log, and lines without an object are
     /// skipped.
     is_log: bool,
-    passed_over: u64,
+    n_skipped_lines: u64,
     /// Whether one-object lines may be passed through without being scanned.
     may_be_plain: bool,
     /// Whether the file has had only one-object lines since its first object.
     was_plain: bool,
     /// Whether the rest of the input is passed on unchanged, for the reader to reject.
-    gave_up: bool,
-    scan: Scan,
-    untimed: Option<Untimed>,
+    is_passthrough: bool,
+    scan: ObjectScanner,
+    time_inserter: Option<TimestampInserter>,
     /// Whether objects without a timestamp get a synthetic one.
-    gives_times: bool,
+    adds_times: bool,
     begun: bool,
 }
 
-impl<S: Read> Objects<S> {
-    pub(super) fn new(source: S, findings: &Findings) -> Objects<S> {
-        Objects {
+impl<S: Read> JsonLinesAdapter<S> {
+    pub(super) fn new(source: S, diagnostics: &ReadDiagnostics) -> JsonLinesAdapter<S> {
+        JsonLinesAdapter {
             source,
-            findings: findings.clone(),
+            diagnostics: diagnostics.clone(),
             input: Vec::new(),
-            place: 0,
+            offset: 0,
             ended: false,
-            plain: 0,
-            out: Out { text: Vec::new(), given: 0, line: 1, has_moved: false },
+            plain_bytes: 0,
+            out: OutputLines { text: Vec::new(), consumed: 0, line: 1, has_moved: false },
             line: 1,
             is_line_start: true,
             in_array: false,
             is_log: false,
-            passed_over: 0,
+            n_skipped_lines: 0,
             may_be_plain: true,
             was_plain: true,
-            gave_up: false,
-            scan: Scan::default(),
-            untimed: None,
-            gives_times: true,
+            is_passthrough: false,
+            scan: ObjectScanner::default(),
+            time_inserter: None,
+            adds_times: true,
             begun: false,
         }
     }
 
     /// Disables synthetic timestamps.
-    pub(super) fn unchanged(mut self) -> Objects<S> {
-        self.gives_times = false;
+    pub(super) fn without_synthetic_times(mut self) -> JsonLinesAdapter<S> {
+        self.adds_times = false;
         self
     }
 
     /// Discards the processed input and reads more.
     fn fill(&mut self) -> io::Result<()> {
-        self.input.drain(..self.place);
-        self.place = 0;
+        self.input.drain(..self.offset);
+        self.offset = 0;
         self.ended = !read_more(&mut self.source, &mut self.input)?;
         Ok(())
     }
 
     /// Reads one-object lines directly into the caller's buffer, to avoid a copy. Returns their
     /// length, or 0 if the fast path does not apply or the input has ended.
-    fn read_plain(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let kept = self.input.len() - self.place;
+    fn read_plain_lines(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let kept = self.input.len() - self.offset;
         let is_plain = self.begun
             && self.was_plain
             && self.may_be_plain
             && self.is_line_start
             && self.out.line == self.line
-            && !(self.in_array || self.gave_up || self.ended);
-        if !is_plain || into.len() < DIRECT_BYTES_MIN.max(2 * kept) {
+            && !(self.in_array || self.is_passthrough || self.ended);
+        if !is_plain || buffer.len() < DIRECT_BYTES_MIN.max(2 * kept) {
             return Ok(0);
         }
         let count = loop {
-            match self.source.read(&mut into[kept..]) {
+            match self.source.read(&mut buffer[kept..]) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 other => break other?,
             }
         };
-        into[..kept].copy_from_slice(&self.input[self.place..]);
+        buffer[..kept].copy_from_slice(&self.input[self.offset..]);
         self.ended = count == 0;
-        let (bytes, lines, has_floats) = plain_lines(&into[..kept + count]);
+        let (bytes, lines, has_floats) = measure_plain_lines(&buffer[..kept + count]);
         self.was_plain = bytes > 0;
         self.may_be_plain = !has_floats;
         self.line += lines;
         self.out.line += lines;
         // Keep the remainder, to be scanned again once its line is complete.
-        self.scan = Scan::default();
-        self.place = 0;
+        self.scan = ObjectScanner::default();
+        self.offset = 0;
         self.input.clear();
-        self.input.extend_from_slice(&into[bytes..kept + count]);
+        self.input.extend_from_slice(&buffer[bytes..kept + count]);
         Ok(bytes)
     }
 
     /// Processes the next object, separator or run of lines. Returns `false` if more input is
     /// needed.
-    fn step(&mut self) -> bool {
-        let Some(&byte) = self.input.get(self.place) else { return false };
-        if self.gave_up {
-            self.plain = self.input.len() - self.place;
+    fn process_next(&mut self) -> bool {
+        let Some(&byte) = self.input.get(self.offset) else { return false };
+        if self.is_passthrough {
+            self.plain_bytes = self.input.len() - self.offset;
             return true;
         }
         if self.may_be_plain && self.is_line_start && !self.in_array && self.begun {
-            let (bytes, lines, has_floats) = plain_lines(&self.input[self.place..]);
+            let (bytes, lines, has_floats) = measure_plain_lines(&self.input[self.offset..]);
             self.may_be_plain = !has_floats;
             if bytes > 0 {
                 // Discard any partial scan made before the line was complete.
-                self.scan = Scan::default();
-                self.out.pad(self.line);
-                self.plain = bytes;
+                self.scan = ObjectScanner::default();
+                self.out.pad_to_line(self.line);
+                self.plain_bytes = bytes;
                 self.line += lines;
                 self.out.line += lines;
                 return true;
@@ -209,197 +209,203 @@ impl<S: Read> Objects<S> {
         }
         match byte {
             b'\n' => {
-                self.place += 1;
+                self.offset += 1;
                 self.line += 1;
                 self.is_line_start = true;
                 true
             }
             b',' | b' ' | b'\t' | b'\r' => {
-                self.place += 1;
+                self.offset += 1;
                 true
             }
             b']' if self.in_array => {
-                self.place += 1;
+                self.offset += 1;
                 self.in_array = false;
                 true
             }
-            b'{' => self.object(),
-            _ => self.other(),
+            b'{' => self.process_object(),
+            _ => self.process_non_object(),
         }
     }
 
     /// Processes text between objects. Returns `false` if more input is needed.
-    fn other(&mut self) -> bool {
-        let rest = &self.input[self.place..];
+    fn process_non_object(&mut self) -> bool {
+        let rest = &self.input[self.offset..];
         let Some(length) = memchr::memchr(b'\n', rest).or(self.ended.then_some(rest.len())) else {
             if rest.len() > LINE_BYTES_MAX {
-                self.gave_up = true;
+                self.is_passthrough = true;
             }
-            return self.gave_up;
+            return self.is_passthrough;
         };
-        match kind_of(&rest[..length], self.is_line_start) {
-            Line::Array => {
+        match classify_text(&rest[..length], self.is_line_start) {
+            NonObjectText::Array => {
                 self.in_array = true;
-                self.place += 1;
+                self.offset += 1;
             }
-            Line::Colour(bytes) => self.place += bytes,
-            Line::Comment => {
-                self.findings.note("comments were ignored");
-                self.place += length;
+            NonObjectText::Colour(bytes) => self.offset += bytes,
+            NonObjectText::Comment => {
+                self.diagnostics.add_note("comments were ignored");
+                self.offset += length;
             }
-            Line::Prefixed(bytes) => {
+            NonObjectText::Prefixed(bytes) => {
                 if !self.is_log {
-                    self.findings.note(format!(
+                    self.diagnostics.add_note(format!(
                         "line {} has the prefix `{}` before its `{{`; such prefixes were ignored \
                          on all lines",
                         self.line,
-                        visible(String::from_utf8_lossy(&rest[..bytes]).trim(), SHOWN_CHARS_MAX)
+                        printable(String::from_utf8_lossy(&rest[..bytes]).trim(), SHOWN_CHARS_MAX)
                     ));
                 }
                 self.is_log = true;
-                self.place += bytes;
+                self.offset += bytes;
             }
-            Line::OfLog if self.is_log || has_prefix(rest) => {
-                self.passed_over += 1;
-                self.place += length;
+            NonObjectText::LogLine if self.is_log || has_log_prefix(rest) => {
+                self.n_skipped_lines += 1;
+                self.offset += length;
             }
-            Line::OfLog | Line::Broken if !self.is_line_start => {
-                let shown = visible(&String::from_utf8_lossy(&rest[..length]), SHOWN_CHARS_MAX);
-                self.refuse(format!("unexpected `{shown}` after the JSON object"));
+            NonObjectText::LogLine | NonObjectText::Broken if !self.is_line_start => {
+                let shown = printable(&String::from_utf8_lossy(&rest[..length]), SHOWN_CHARS_MAX);
+                self.reject(format!("unexpected `{shown}` after the JSON object"));
             }
-            Line::OfLog | Line::Broken => {
+            NonObjectText::LogLine | NonObjectText::Broken => {
                 let line = rest[..length].to_vec();
-                self.place += length;
-                self.out.write(&line, self.line, true);
+                self.offset += length;
+                self.out.write_at_line(&line, self.line, true);
             }
         }
         true
     }
 
     /// Processes the object that starts at `offset`. Returns `false` if more input is needed.
-    fn object(&mut self) -> bool {
-        let rest = &self.input[self.place..];
-        match self.scan.go_on(rest) {
-            Scanned::Unfinished if !self.ended && rest.len() <= LINE_BYTES_MAX => return false,
-            Scanned::Unfinished => {
-                self.fragment();
+    fn process_object(&mut self) -> bool {
+        let rest = &self.input[self.offset..];
+        match self.scan.resume(rest) {
+            ObjectScanStatus::Unfinished if !self.ended && rest.len() <= LINE_BYTES_MAX => {
+                return false;
+            }
+            ObjectScanStatus::Unfinished => {
+                self.process_unterminated();
                 return true;
             }
-            Scanned::Whole => {}
+            ObjectScanStatus::Complete => {}
         }
         let scan = std::mem::take(&mut self.scan);
         let object = &rest[..scan.length];
         // A line that lost its closing brace may appear to be closed by a later line.
         if scan.lines > 0 && serde_json::from_slice::<IgnoredAny>(object).is_err() {
-            self.first_line();
+            self.pass_line_through();
             return true;
         }
-        let mut object = scan.flat(object);
+        let mut object = scan.to_single_line(object);
         if !self.begun {
-            if self.gives_times {
-                self.untimed = Untimed::of_first(&object, &self.findings);
+            if self.adds_times {
+                self.time_inserter =
+                    TimestampInserter::from_first_object(&object, &self.diagnostics);
             }
-            self.may_be_plain = self.untimed.is_none() && !scan.has_floats && !scan.has_colours;
+            self.may_be_plain =
+                self.time_inserter.is_none() && !scan.has_floats && !scan.has_colours;
         }
         self.begun = true;
-        if let Some(untimed) = &mut self.untimed {
-            match untimed.timed(&object) {
+        if let Some(untimed) = &mut self.time_inserter {
+            match untimed.insert_time(&object) {
                 Ok(timed) => object = timed.into(),
                 Err(message) => {
-                    self.refuse(message);
+                    self.reject(message);
                     return true;
                 }
             }
         }
         let line = self.line;
-        self.place += scan.length;
+        self.offset += scan.length;
         self.line += scan.lines;
         self.is_line_start = false;
-        self.out.write(&object, line, true);
+        self.out.write_at_line(&object, line, true);
         true
     }
 
     /// Handles an object that is cut off by the end of the file, or that is never closed.
-    fn fragment(&mut self) {
+    fn process_unterminated(&mut self) {
         let scan = std::mem::take(&mut self.scan);
-        let rest = self.input[self.place..].trim_ascii_end();
+        let rest = self.input[self.offset..].trim_ascii_end();
         let is_cut = serde_json::from_slice::<IgnoredAny>(rest)
             .is_err_and(|error| error.is_eof() || scan.lines == 0);
         // An object that contains a second operation is malformed rather than truncated.
         let operations = [&b"\"type\""[..], b"\"proc\"", b"\"ClientId\""]
             .map(|name| memchr::memmem::find_iter(rest, name).count());
         if !self.ended || !is_cut || operations.iter().any(|count| *count > 1) {
-            self.first_line();
+            self.pass_line_through();
             return;
         }
-        let fragment = scan.flat(rest).into_owned();
-        self.place = self.input.len();
-        self.out.write(&fragment, self.line, false);
+        let fragment = scan.to_single_line(rest).into_owned();
+        self.offset = self.input.len();
+        self.out.write_at_line(&fragment, self.line, false);
     }
 
     /// Passes on the current line unchanged, so that the reader reports its malformed object.
-    fn first_line(&mut self) {
-        let rest = &self.input[self.place..];
+    fn pass_line_through(&mut self) {
+        let rest = &self.input[self.offset..];
         let length = memchr::memchr(b'\n', rest).unwrap_or(rest.len());
         let line = rest[..length].to_vec();
-        self.place += length;
-        self.out.write(&line, self.line, true);
+        self.offset += length;
+        self.out.write_at_line(&line, self.line, true);
     }
 
     /// Rejects the file with a JSON error at the current line.
-    fn refuse(&mut self, message: String) {
-        self.findings.refuse(ReadError {
+    fn reject(&mut self, message: String) {
+        self.diagnostics.reject(HistoryReadError {
             line: self.line,
             column: None,
             operation: None,
             kind: ReadErrorKind::Json(message),
         });
-        self.gave_up = true;
+        self.is_passthrough = true;
     }
 
     /// Pads the output and adds the notes that are known only at end of file.
     fn finish(&mut self) {
-        self.out.pad(self.line);
+        self.out.pad_to_line(self.line);
         if std::mem::take(&mut self.out.has_moved) {
-            self.findings.note(
+            self.diagnostics.add_note(
                 "some lines contain several operations; reported line numbers count each \
                      operation as a separate line",
             );
         }
         if self.in_array {
             self.in_array = false;
-            self.findings.note("the file is truncated: its JSON array is never closed");
+            self.diagnostics.add_note("the file is truncated: its JSON array is never closed");
         }
-        if self.passed_over > 0 {
-            let lines = if self.passed_over == 1 { "line" } else { "lines" };
-            self.findings
-                .note(format!("ignored {} log {lines} without a JSON object", self.passed_over));
-            self.passed_over = 0;
+        if self.n_skipped_lines > 0 {
+            let lines = if self.n_skipped_lines == 1 { "line" } else { "lines" };
+            self.diagnostics.add_note(format!(
+                "ignored {} log {lines} without a JSON object",
+                self.n_skipped_lines
+            ));
+            self.n_skipped_lines = 0;
         }
     }
 }
 
-impl<S: Read> Read for Objects<S> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+impl<S: Read> Read for JsonLinesAdapter<S> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             // Buffered output precedes any lines that are passed through.
-            let written = self.out.give(into);
+            let written = self.out.drain_into(buffer);
             if written > 0 {
                 return Ok(written);
             }
-            if self.plain > 0 {
-                let count = into.len().min(self.plain);
-                into[..count].copy_from_slice(&self.input[self.place..][..count]);
-                self.place += count;
-                self.plain -= count;
+            if self.plain_bytes > 0 {
+                let count = buffer.len().min(self.plain_bytes);
+                buffer[..count].copy_from_slice(&self.input[self.offset..][..count]);
+                self.offset += count;
+                self.plain_bytes -= count;
                 return Ok(count);
             }
-            let count = self.read_plain(into)?;
+            let count = self.read_plain_lines(buffer)?;
             if count > 0 {
                 return Ok(count);
             }
-            while self.out.text.len() < WRITE_BYTES && self.plain == 0 {
-                if self.step() {
+            while self.out.text.len() < WRITE_BYTES && self.plain_bytes == 0 {
+                if self.process_next() {
                     continue;
                 }
                 if self.ended {

@@ -6,20 +6,23 @@ use std::io::{self, Read};
 
 use serde_json::value::RawValue;
 
-use super::{Findings, Text};
-use crate::escape::visible;
+use super::{PeekedSource, ReadDiagnostics};
+use crate::escape::printable;
 
 /// Maximum length of a field name quoted in a note.
 const SHOWN_CHARS_MAX: usize = 40;
 
-impl Text<'_> {
+impl PeekedSource<'_> {
     /// If the file is one JSON object with exactly one array of objects, returns that array.
     /// Otherwise returns the file unchanged.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
-    pub(in crate::formats) fn unwrapped(self, findings: &Findings) -> io::Result<Self> {
-        if !holds_objects(&self.head) {
+    pub(in crate::formats) fn unwrap_operation_array(
+        self,
+        diagnostics: &ReadDiagnostics,
+    ) -> io::Result<Self> {
+        if !is_wrapper_object(&self.head) {
             return Ok(self);
         }
         let mut all = Vec::new();
@@ -31,29 +34,29 @@ impl Text<'_> {
         };
         let mut lists = fields.iter().filter(|(_, value)| is_list(value));
         let (Some((name, list)), None) = (lists.next(), lists.next()) else {
-            return Text::peek(Box::new(io::Cursor::new(all)));
+            return PeekedSource::peek(Box::new(io::Cursor::new(all)));
         };
-        findings.note(format!(
+        diagnostics.add_note(format!(
             "the operations were read from the field `{}`",
-            visible(name, SHOWN_CHARS_MAX)
+            printable(name, SHOWN_CHARS_MAX)
         ));
         // Pad with newlines to preserve the line numbers.
         let begin = list.get().as_ptr() as usize - all.as_ptr() as usize;
         let mut text = vec![b'\n'; memchr::memchr_iter(b'\n', &all[..begin]).count()];
         text.extend_from_slice(list.get().as_bytes());
-        Text::peek(Box::new(io::Cursor::new(text)))
+        PeekedSource::peek(Box::new(io::Cursor::new(text)))
     }
 }
 
 /// Returns whether the file appears to be a single object that contains an array of objects.
-fn holds_objects(head: &[u8]) -> bool {
+fn is_wrapper_object(head: &[u8]) -> bool {
     let text = head.trim_ascii_start();
     if !text.starts_with(b"{") {
         return false;
     }
     let (mut depth, mut in_text, mut escaped, mut last) = (0_u32, false, false, b' ');
     let mut found = false;
-    for (place, &byte) in text.iter().enumerate() {
+    for (offset, &byte) in text.iter().enumerate() {
         match byte {
             _ if in_text => {
                 in_text = byte != b'"' || escaped;
@@ -70,7 +73,7 @@ fn holds_objects(head: &[u8]) -> bool {
             _ => {}
         }
         if depth == 0 {
-            return found && text[place + 1..].trim_ascii().is_empty();
+            return found && text[offset + 1..].trim_ascii().is_empty();
         }
         if !byte.is_ascii_whitespace() {
             last = byte;
@@ -85,12 +88,14 @@ mod tests {
 
     #[test]
     fn the_only_list_of_objects_is_taken_out_of_its_object() {
-        let taken = |text: &str| {
-            let text = Text::of(text.as_bytes().to_vec()).unwrapped(&Findings::default()).unwrap();
+        let unwrap = |text: &str| {
+            let text = PeekedSource::from_bytes(text.as_bytes().to_vec())
+                .unwrap_operation_array(&ReadDiagnostics::default())
+                .unwrap();
             String::from_utf8(text.head).unwrap()
         };
         assert_eq!(
-            taken("{\"run\":7,\n\"all\":[{\"a\":1},{\"a\":2}]}\n"),
+            unwrap("{\"run\":7,\n\"all\":[{\"a\":1},{\"a\":2}]}\n"),
             "\n[{\"a\":1},{\"a\":2}]"
         );
         for same in [
@@ -101,7 +106,7 @@ mod tests {
             "[{\"a\":1}]",
             "}",
         ] {
-            assert_eq!(taken(same), same);
+            assert_eq!(unwrap(same), same);
         }
     }
 }

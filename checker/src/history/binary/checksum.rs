@@ -13,15 +13,15 @@ pub(in crate::history) fn checksum(bytes: &[u8]) -> u64 {
     for block in blocks {
         let (words, _) = block.as_chunks::<8>();
         for (lane, word) in lanes.iter_mut().zip(words) {
-            *lane = step(*lane, u64::from_le_bytes(*word));
+            *lane = mix_word(*lane, u64::from_le_bytes(*word));
         }
     }
-    let rest = rest.iter().fold(0, |sum, &byte| step(sum, u64::from(byte)));
+    let rest = rest.iter().fold(0, |sum, &byte| mix_word(sum, u64::from(byte)));
     let all = lanes.into_iter().chain([rest, bytes.len() as u64]);
-    all.fold(0, step)
+    all.fold(0, mix_word)
 }
 
-fn step(sum: u64, word: u64) -> u64 {
+fn mix_word(sum: u64, word: u64) -> u64 {
     (sum ^ word).wrapping_mul(FACTOR).rotate_left(29)
 }
 
@@ -30,16 +30,16 @@ mod tests {
     use super::checksum;
 
     #[test]
-    fn every_single_change_is_seen() {
+    fn detects_every_bit_flip_and_truncation() {
         let bytes: Vec<u8> = (0..100).collect();
         let expected = checksum(&bytes);
-        for place in 0..bytes.len() {
+        for index in 0..bytes.len() {
             for bit in 0..8 {
                 let mut changed = bytes.clone();
-                changed[place] ^= 1 << bit;
+                changed[index] ^= 1 << bit;
                 assert_ne!(checksum(&changed), expected);
             }
-            assert_ne!(checksum(&bytes[..place]), expected);
+            assert_ne!(checksum(&bytes[..index]), expected);
         }
         assert_ne!(checksum(&[0; 32]), checksum(&[0; 64]));
     }

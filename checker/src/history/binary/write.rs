@@ -3,11 +3,13 @@
 use std::io::{self, Write};
 
 use super::checksum::checksum;
-use super::{CAS, MAGIC, OTHERS, PAIR, READ, ROW_BYTES, SECTION_ROWS, TEXT, VERSION, WRITE};
+use super::{
+    CAS, FIRST_OTHER, MAGIC, READ, ROW_BYTES, SECTION_ROWS, TAG_PAIR, TAG_TEXT, VERSION, WRITE,
+};
 use crate::history::History;
-use crate::history::names::Names;
-use crate::history::operation::{Function, KeyId, Operation, Outcome, SmallId};
-use crate::history::values::Entry;
+use crate::history::names::NameTable;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome, SmallId};
+use crate::history::values::InternedValue;
 
 /// Writes `history` to `out` in the binary format.
 ///
@@ -16,25 +18,25 @@ use crate::history::values::Entry;
 pub fn write_binary(history: &History, out: &mut impl Write) -> io::Result<()> {
     out.write_all(&MAGIC)?;
     out.write_all(&VERSION.to_le_bytes())?;
-    section(out, &tables(history)?)?;
+    write_section(out, &encode_tables(history)?)?;
     let mut rows = Vec::with_capacity(SECTION_ROWS * ROW_BYTES);
     for operations in history.operations.chunks(SECTION_ROWS) {
         rows.clear();
         for operation in operations {
-            row(&mut rows, operation);
+            write_row(&mut rows, operation);
         }
-        section(out, &rows)?;
+        write_section(out, &rows)?;
     }
-    section(out, &[])
+    write_section(out, &[])
 }
 
-fn section(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
+fn write_section(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     out.write_all(&(bytes.len() as u64).to_le_bytes())?;
     out.write_all(&checksum(bytes).to_le_bytes())?;
     out.write_all(bytes)
 }
 
-fn tables(history: &History) -> io::Result<Vec<u8>> {
+fn encode_tables(history: &History) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     out.extend(history.lines.to_le_bytes());
     let (cut_line, cut_bytes) = history.cut_line.map_or((0, 0), |cut| (cut.line, cut.bytes as u64));
@@ -42,29 +44,29 @@ fn tables(history: &History) -> io::Result<Vec<u8>> {
     out.extend(cut_bytes.to_le_bytes());
     // An empty string encodes the absence of a header.
     let header = history.header.as_ref().map(serde_json::to_string).transpose()?;
-    text(&mut out, &header.unwrap_or_default())?;
-    let feeds = history.feeds.lines();
+    write_str(&mut out, &header.unwrap_or_default())?;
+    let feeds = history.feeds.to_json_lines();
     out.extend(((history.marks.len() + feeds.len()) as u64).to_le_bytes());
     for mark in &history.marks {
         out.extend(mark.line.to_le_bytes());
-        text(&mut out, &serde_json::to_string(&mark.event)?)?;
+        write_str(&mut out, &serde_json::to_string(&mark.event)?)?;
     }
     for (line, feed) in feeds {
         out.extend(line.to_le_bytes());
-        text(&mut out, &feed.to_string())?;
+        write_str(&mut out, &feed.to_string())?;
     }
     for table in [&history.keys, &history.functions, &history.nodes, &history.error_kinds] {
-        names(&mut out, table)?;
+        write_names(&mut out, table)?;
     }
     out.extend((history.values.len() as u64).to_le_bytes());
     for entry in history.values.entries() {
         match entry {
-            Entry::Text(json) => {
-                out.push(TEXT);
-                text(&mut out, json)?;
+            InternedValue::Text(json) => {
+                out.push(TAG_TEXT);
+                write_str(&mut out, json)?;
             }
-            Entry::Pair(first, second) => {
-                out.push(PAIR);
+            InternedValue::Pair(first, second) => {
+                out.push(TAG_PAIR);
                 out.extend(first.raw().to_le_bytes());
                 out.extend(second.raw().to_le_bytes());
             }
@@ -73,12 +75,12 @@ fn tables(history: &History) -> io::Result<Vec<u8>> {
     Ok(out)
 }
 
-fn names(out: &mut Vec<u8>, names: &Names) -> io::Result<()> {
+fn write_names(out: &mut Vec<u8>, names: &NameTable) -> io::Result<()> {
     out.extend((names.len() as u64).to_le_bytes());
-    names.iter().try_for_each(|name| text(out, name))
+    names.iter().try_for_each(|name| write_str(out, name))
 }
 
-fn text(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
+fn write_str(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     let length = u32::try_from(text.len())
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a string is longer than 4 GiB"))?;
     out.extend(length.to_le_bytes());
@@ -86,7 +88,7 @@ fn text(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn row(out: &mut Vec<u8>, operation: &Operation) {
+fn write_row(out: &mut Vec<u8>, operation: &Operation) {
     let Operation {
         process,
         invoked_ns,
@@ -102,32 +104,32 @@ fn row(out: &mut Vec<u8>, operation: &Operation) {
         outcome,
     } = *operation;
     // Zero encodes `None`.
-    let small = |id: Option<SmallId>| id.map_or(0, |id| id.index() as u16 + 1);
+    let encode_id = |id: Option<SmallId>| id.map_or(0, |id| id.index() as u16 + 1);
     let outcome = match outcome {
         Outcome::Ok => 0_u8,
         Outcome::Fail => 1,
         Outcome::Unknown => 2,
     };
     let function = match f {
-        Function::Read => READ,
-        Function::Write => WRITE,
-        Function::Cas => CAS,
-        Function::Other(id) => OTHERS + id.index() as u32,
+        OpFunction::Read => READ,
+        OpFunction::Write => WRITE,
+        OpFunction::Cas => CAS,
+        OpFunction::Other(id) => FIRST_OTHER + id.index() as u32,
     };
-    let begin = out.len();
+    let start = out.len();
     for number in [process, invoked_ns, returned_ns] {
         out.extend(number.to_le_bytes());
     }
     for value in [argument, observed] {
         out.extend(value.raw().to_le_bytes());
     }
-    for number in [key.map_or(0, KeyId::number), invoke_line, complete_line] {
+    for number in [key.map_or(0, KeyId::raw), invoke_line, complete_line] {
         out.extend(number.to_le_bytes());
     }
     // The outcome goes in the top byte, as the function code needs at most 17 bits.
     out.extend((function | u32::from(outcome) << 24).to_le_bytes());
-    for id in [small(node), small(error_kind)] {
+    for id in [encode_id(node), encode_id(error_kind)] {
         out.extend(id.to_le_bytes());
     }
-    debug_assert_eq!(out.len() - begin, ROW_BYTES);
+    debug_assert_eq!(out.len() - start, ROW_BYTES);
 }

@@ -1,59 +1,62 @@
 //! Parses single-event feed lines in the recorder's layout, bypassing serde.
 
-use super::{Content, Feeds, Item, What, short};
-use crate::scanner::{Cursor, Span};
+use super::{ChangeFeeds, FeedItem, FeedPayload, FeedValue, clamp_line};
+use crate::scanner::{ByteCursor, ByteSpan};
 
 /// A feed event, with its strings as spans into the parsed buffer.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::history) struct FastEvent {
+pub(in crate::history) struct FastFeedEvent {
     time_ns: u64,
-    process: Span,
-    key: Span,
-    value: Value,
+    process: ByteSpan,
+    key: ByteSpan,
+    value: FastFeedValue,
     revision: Option<i64>,
     /// Whether the event came as the only element of `events`, rather than as `event`.
     is_message: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Value {
-    Known(Content),
-    Json(Span),
+enum FastFeedValue {
+    Inline(FeedValue),
+    Json(ByteSpan),
 }
 
-impl FastEvent {
+impl FastFeedEvent {
     /// Parses the line at offset `start` and returns it with the offset of the next line. Returns
     /// `None` unless it is a complete event line in the expected layout.
-    pub(in crate::history) fn parse(piece: &[u8], begin: usize) -> Option<(FastEvent, usize)> {
-        let mut cursor = Cursor::new(piece, begin);
-        cursor.literal(b"{\"")?;
-        if cursor.literal(b"index\":").is_some() {
-            cursor.number()?;
-            cursor.literal(b",\"")?;
+    pub(in crate::history) fn parse(piece: &[u8], start: usize) -> Option<(FastFeedEvent, usize)> {
+        let mut cursor = ByteCursor::new(piece, start);
+        cursor.eat(b"{\"")?;
+        if cursor.eat(b"index\":").is_some() {
+            cursor.parse_u64()?;
+            cursor.eat(b",\"")?;
         }
-        cursor.literal(b"time\":")?;
-        let time_ns = cursor.number()?;
-        cursor.literal(b",\"type\":\"feed\",\"process\":\"")?;
-        let process = cursor.text()?;
-        cursor.literal(b",\"event")?;
-        let is_message = cursor.literal(b"s\":[{\"").is_some();
+        cursor.eat(b"time\":")?;
+        let time_ns = cursor.parse_u64()?;
+        cursor.eat(b",\"type\":\"feed\",\"process\":\"")?;
+        let process = cursor.parse_str()?;
+        cursor.eat(b",\"event")?;
+        let is_message = cursor.eat(b"s\":[{\"").is_some();
         if !is_message {
-            cursor.literal(b"\":{\"")?;
+            cursor.eat(b"\":{\"")?;
         }
-        cursor.literal(b"key\":\"")?;
-        let key = cursor.text()?;
+        cursor.eat(b"key\":\"")?;
+        let key = cursor.parse_str()?;
         // The recorder writes `revision` first, while the manual's examples have `value` first.
-        let mut revision = revision_field(&mut cursor)?;
-        let value = value_field(&mut cursor)?;
+        let mut revision = parse_revision_field(&mut cursor)?;
+        let value = parse_value_field(&mut cursor)?;
         if revision.is_none() {
-            revision = revision_field(&mut cursor)?;
+            revision = parse_revision_field(&mut cursor)?;
         }
         if is_message {
-            cursor.literal(b"}]}\n")?
+            cursor.eat(b"}]}\n")?
         } else {
-            cursor.literal(b"}}\n")?
+            cursor.eat(b"}}\n")?
         }
-        Some((FastEvent { time_ns, process, key, value, revision, is_message }, cursor.place()))
+        Some((
+            FastFeedEvent { time_ns, process, key, value, revision, is_message },
+            cursor.position(),
+        ))
     }
 
     /// Adds the event to `feeds` as line `line`. `piece` is the parsed buffer, and `utf8` is the
@@ -61,51 +64,55 @@ impl FastEvent {
     #[inline]
     pub(in crate::history) fn add_to(
         &self,
-        feeds: &mut Feeds,
-        (piece, whole): (&[u8], Option<&str>),
+        feeds: &mut ChangeFeeds,
+        (piece, utf8): (&[u8], Option<&str>),
         line: u64,
     ) {
-        let read = |span: Span| whole.map_or_else(|| span.text(piece), |text| span.of_text(text));
-        let opening = feeds.current_opening(read(self.process), line);
+        let read = |span: ByteSpan| {
+            utf8.map_or_else(|| span.decode_str(piece), |text| span.slice_str(text))
+        };
+        let subscription = feeds.current_subscription(read(self.process), line);
         let key = feeds.keys.intern(read(self.key)) as u32;
         let value = match self.value {
-            Value::Known(value) => value,
-            Value::Json(span) => feeds.intern(read(span)),
+            FastFeedValue::Inline(value) => value,
+            FastFeedValue::Json(span) => feeds.intern(read(span)),
         };
-        feeds.openings[opening].items.push(Item {
+        feeds.openings[subscription].items.push(FeedItem {
             time_ns: self.time_ns,
             revision: self.revision,
-            line: short(line),
-            what: What::Event { key, value, place: self.is_message.then_some(0) },
+            line: clamp_line(line),
+            what: FeedPayload::Event { key, value, place: self.is_message.then_some(0) },
         });
     }
 }
 
 /// Parses an optional `revision` field. Returns `Some(None)` if the field does not come next.
 #[inline]
-fn revision_field(cursor: &mut Cursor<'_>) -> Option<Option<i64>> {
-    if cursor.literal(b",\"revision\":").is_none() {
+fn parse_revision_field(cursor: &mut ByteCursor<'_>) -> Option<Option<i64>> {
+    if cursor.eat(b",\"revision\":").is_none() {
         return Some(None);
     }
-    i64::try_from(cursor.number()?).ok().map(Some)
+    i64::try_from(cursor.parse_u64()?).ok().map(Some)
 }
 
 #[inline]
-fn value_field(cursor: &mut Cursor<'_>) -> Option<Value> {
-    if cursor.literal(b",\"value\":").is_none() {
-        return Some(Value::Known(Content::UNSTATED));
+fn parse_value_field(cursor: &mut ByteCursor<'_>) -> Option<FastFeedValue> {
+    if cursor.eat(b",\"value\":").is_none() {
+        return Some(FastFeedValue::Inline(FeedValue::UNSTATED));
     }
-    let begin = cursor.place();
+    let start = cursor.position();
     // Stores that keep strings send numbers in quotes.
-    let is_quoted = cursor.literal(b"\"").is_some();
-    if let Some(number) = cursor.number()
-        && (!is_quoted || cursor.literal(b"\"").is_some())
+    let is_quoted = cursor.eat(b"\"").is_some();
+    if let Some(number) = cursor.parse_u64()
+        && (!is_quoted || cursor.eat(b"\"").is_some())
         && matches!(cursor.peek()?, b',' | b'}')
     {
-        return i64::try_from(number).ok().map(|number| Value::Known(Content::Integer(number)));
+        return i64::try_from(number)
+            .ok()
+            .map(|number| FastFeedValue::Inline(FeedValue::Integer(number)));
     }
-    cursor.go_back_to(begin);
-    cursor.any_value().map(Value::Json)
+    cursor.rewind_to(start);
+    cursor.parse_json().map(FastFeedValue::Json)
 }
 
 #[cfg(test)]
@@ -121,15 +128,15 @@ mod tests {
             fields.push(format!(",\"value\":{value},\"revision\":3"));
             fields.push(format!(",\"revision\":3,\"value\":{value}"));
         }
-        let (mut fast, mut slow) = (Feeds::default(), Feeds::default());
+        let (mut fast, mut slow) = (ChangeFeeds::default(), ChangeFeeds::default());
         for (number, fields) in (1..).zip(fields) {
             let event = format!("{{\"key\":\"k{}\"{fields}}}", number % 3);
             for body in [format!("\"event\":{event}"), format!("\"events\":[{event}]")] {
                 let line = format!("{{\"time\":5,\"type\":\"feed\",\"process\":\"w\",{body}}}\n");
-                let (event, end) = FastEvent::parse(line.as_bytes(), 0).expect(&line);
+                let (event, end) = FastFeedEvent::parse(line.as_bytes(), 0).expect(&line);
                 assert_eq!(end, line.len());
                 event.add_to(&mut fast, (line.as_bytes(), None), number);
-                assert!(slow.take(line.as_bytes(), number).unwrap());
+                assert!(slow.try_add_line(line.as_bytes(), number).unwrap());
             }
         }
         assert_eq!(fast.openings, slow.openings);
@@ -145,7 +152,7 @@ mod tests {
             r#""events":[{"key":"k"},{"key":"j"}]"#,
         ] {
             let line = format!("{{\"time\":5,\"type\":\"feed\",\"process\":\"w\",{body}}}\n");
-            let parsed = FastEvent::parse(line.as_bytes(), 0);
+            let parsed = FastFeedEvent::parse(line.as_bytes(), 0);
             assert!(parsed.is_none(), "{line}");
         }
     }

@@ -2,75 +2,81 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Feeds, Filter, Item, Opening, What};
+use super::{ChangeFeeds, FeedFilter, FeedItem, FeedPayload, FeedSubscription};
 
-impl Feeds {
+impl ChangeFeeds {
     /// Returns the lines of all feeds with their line numbers. Adding them in order rebuilds the
     /// feeds.
-    pub(in crate::history) fn lines(&self) -> Vec<(u64, Value)> {
-        self.openings.iter().flat_map(|opening| self.lines_of(opening)).collect()
+    pub(in crate::history) fn to_json_lines(&self) -> Vec<(u64, Value)> {
+        self.openings
+            .iter()
+            .flat_map(|subscription| self.subscription_lines(subscription))
+            .collect()
     }
 
-    fn lines_of(&self, opening: &Opening) -> Vec<(u64, Value)> {
+    fn subscription_lines(&self, subscription: &FeedSubscription) -> Vec<(u64, Value)> {
         let mut lines = Vec::new();
-        let mut line = |number: u64, time_ns: u64, fields: Value| {
-            let mut all = Map::from_iter([
+        let mut push_line = |number: u64, time_ns: u64, fields: Value| {
+            let mut object = Map::from_iter([
                 ("time".to_owned(), time_ns.into()),
                 ("type".to_owned(), "feed".into()),
-                ("process".to_owned(), opening.process.as_str().into()),
+                ("process".to_owned(), subscription.process.as_str().into()),
             ]);
             if let Value::Object(fields) = fields {
-                all.extend(fields.into_iter().filter(|(_, value)| !value.is_null()));
+                object.extend(fields.into_iter().filter(|(_, value)| !value.is_null()));
             }
-            lines.push((number, all.into()));
+            lines.push((number, object.into()));
         };
-        if let Some(filter) = &opening.filter {
+        if let Some(filter) = &subscription.filter {
             let (key, prefix) = match filter {
-                Filter::Everything => (None, None),
-                Filter::Key(key) => (Some(key), None),
-                Filter::Prefix(prefix) => (None, Some(prefix)),
+                FeedFilter::Everything => (None, None),
+                FeedFilter::Key(key) => (Some(key), None),
+                FeedFilter::Prefix(prefix) => (None, Some(prefix)),
             };
-            let asked = json!({
-                "f": "watch", "key": key, "prefix": prefix, "from": opening.from, "node": opening.node,
+            let request = json!({
+                "f": "watch", "key": key, "prefix": prefix, "from": subscription.from, "node": subscription.node,
             });
-            line(opening.line, 0, asked);
+            push_line(subscription.line, 0, request);
         }
-        if let Some((time_ns, revision)) = opening.opened {
-            line(opening.line, time_ns, json!({ "opened": { "revision": revision } }));
+        if let Some((time_ns, revision)) = subscription.opened {
+            push_line(subscription.line, time_ns, json!({ "opened": { "revision": revision } }));
         }
-        let is_same = |one: &Item, other: &Item| {
-            one.line == other.line && matches!(other.what, What::Event { place: Some(1..), .. })
+        let is_same_message = |one: &FeedItem, other: &FeedItem| {
+            one.line == other.line
+                && matches!(other.what, FeedPayload::Event { place: Some(1..), .. })
         };
-        for message in opening.items.chunk_by(is_same) {
+        for message in subscription.items.chunk_by(is_same_message) {
             let first = message[0];
             let fields = match first.what {
-                What::Bookmark => json!({ "bookmark": first.revision }),
-                What::Event { place: None, .. } => json!({ "event": self.event_of(&first) }),
-                What::Event { .. } => {
+                FeedPayload::Bookmark => json!({ "bookmark": first.revision }),
+                FeedPayload::Event { place: None, .. } => {
+                    json!({ "event": self.event_json(&first) })
+                }
+                FeedPayload::Event { .. } => {
                     let events: Vec<Value> =
-                        message.iter().map(|item| self.event_of(item)).collect();
+                        message.iter().map(|item| self.event_json(item)).collect();
                     json!({ "events": events })
                 }
             };
-            line(first.line.into(), first.time_ns, fields);
+            push_line(first.line.into(), first.time_ns, fields);
         }
-        if let Some(end) = &opening.closed {
-            let said = json!({
+        if let Some(end) = &subscription.closed {
+            let details = json!({
                 "why": end.why, "compacted": end.compacted, "waited_ms": end.waited_ms,
             });
-            line(end.line, end.time_ns, json!({ "closed": said }));
+            push_line(end.line, end.time_ns, json!({ "closed": details }));
         }
         lines
     }
 
-    fn event_of(&self, item: &Item) -> Value {
-        let What::Event { key, value, .. } = item.what else { return Value::Null };
+    fn event_json(&self, item: &FeedItem) -> Value {
+        let FeedPayload::Event { key, value, .. } = item.what else { return Value::Null };
         let mut event = json!({ "key": self.keys.get(key as usize), "revision": item.revision });
         event["value"] = match value {
-            super::Content::UNSTATED => return event,
-            super::Content::Null => Value::Null,
-            super::Content::Integer(integer) => integer.into(),
-            text => self.shown(text).into(),
+            super::FeedValue::UNSTATED => return event,
+            super::FeedValue::Null => Value::Null,
+            super::FeedValue::Integer(integer) => integer.into(),
+            text => self.display_value(text).into(),
         };
         event
     }
@@ -78,11 +84,11 @@ impl Feeds {
 
 #[cfg(test)]
 mod tests {
-    use super::Feeds;
+    use super::ChangeFeeds;
 
     #[test]
-    fn feeds_are_the_same_after_their_lines() {
-        let mut feeds = Feeds::default();
+    fn feeds_round_trip_through_json_lines() {
+        let mut feeds = ChangeFeeds::default();
         for (line, number) in [
             r#"{"time":1,"type":"feed","process":3,"f":"watch","prefix":"k","from":12,"node":"n2"}"#,
             r#"{"time":2,"type":"feed","process":3,"opened":{}}"#,
@@ -95,12 +101,14 @@ mod tests {
         .into_iter()
         .zip(1..)
         {
-            assert!(feeds.take(line.as_bytes(), number).expect("it is a line of a feed"));
+            assert!(feeds.try_add_line(line.as_bytes(), number).expect("it is a line of a feed"));
         }
-        let mut again = Feeds::default();
-        for (number, line) in feeds.lines() {
-            assert!(again.take(line.to_string().as_bytes(), number).expect("it can be read"));
+        let mut rebuilt = ChangeFeeds::default();
+        for (number, line) in feeds.to_json_lines() {
+            assert!(
+                rebuilt.try_add_line(line.to_string().as_bytes(), number).expect("it can be read")
+            );
         }
-        assert_eq!(feeds.openings, again.openings);
+        assert_eq!(feeds.openings, rebuilt.openings);
     }
 }

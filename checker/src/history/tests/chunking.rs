@@ -5,39 +5,39 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::formats::operation_lines::Rows;
+use crate::formats::operation_lines::OperationLineReader;
 use crate::history::History;
-use crate::history::chunks::{self, Chunking, LineReader};
-use crate::history::error::{ReadError, ReadErrorKind};
-use crate::history::read::Reader;
+use crate::history::chunks::{self, ChunkOptions, LineConsumer};
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::read::HistoryReader;
 
 /// A line reader that disables the hand-written fast path, so that serde parses every line.
-struct BySerde<L>(L);
+struct SerdeOnlyReader<L>(L);
 
-impl<L: LineReader> LineReader for BySerde<L> {
-    type Row = ();
-    const LINE_BYTES_USUAL: usize = L::LINE_BYTES_USUAL;
+impl<L: LineConsumer> LineConsumer for SerdeOnlyReader<L> {
+    type ParsedLine = ();
+    const TYPICAL_LINE_BYTES: usize = L::TYPICAL_LINE_BYTES;
 
     fn parse(_: &[u8], _: usize) -> Option<((), usize)> {
         None
     }
 
-    fn take_rows(&mut self, _: &[u8], rows: &[()]) -> Result<(), ReadError> {
+    fn consume_rows(&mut self, _: &[u8], rows: &[()]) -> Result<(), HistoryReadError> {
         assert!(rows.is_empty());
         Ok(())
     }
 
-    fn take_line(&mut self, line: &[u8]) -> Result<(), ReadError> {
-        self.0.take_line(line)
+    fn consume_line(&mut self, line: &[u8]) -> Result<(), HistoryReadError> {
+        self.0.consume_line(line)
     }
 
-    fn error_at_next(&self, kind: ReadErrorKind) -> ReadError {
-        self.0.error_at_next(kind)
+    fn error_at_next_line(&self, kind: ReadErrorKind) -> HistoryReadError {
+        self.0.error_at_next_line(kind)
     }
 }
 
 /// Formats a whole history, or the read error, as text for comparison.
-pub(super) fn told(read: Result<History, ReadError>) -> String {
+pub(super) fn describe_result(read: Result<History, HistoryReadError>) -> String {
     let history = match read {
         Ok(history) => history,
         Err(error) => return format!("{error}"),
@@ -53,33 +53,33 @@ pub(super) fn told(read: Result<History, ReadError>) -> String {
     format!("{values:#?} {history:?}")
 }
 
-fn read<L: LineReader>(
+fn read_and_describe<L: LineConsumer>(
     bytes: &[u8],
-    chunking: Chunking,
+    chunking: ChunkOptions,
     mut lines: L,
-    finish: fn(L) -> Result<History, ReadError>,
+    finish: fn(L) -> Result<History, HistoryReadError>,
 ) -> String {
-    told(chunks::read(bytes, &mut lines, chunking).and_then(|()| finish(lines)))
+    describe_result(chunks::read_lines(bytes, &mut lines, chunking).and_then(|()| finish(lines)))
 }
 
 /// Asserts that `bytes` give the same result with every chunking as with serde alone. Returns 1 if
 /// they are a valid history, otherwise 0.
-fn check<L: LineReader + Default>(
+fn compare_chunkings<L: LineConsumer + Default>(
     bytes: &[u8],
-    finish: fn(L) -> Result<History, ReadError>,
-    chance: &mut impl Rng,
+    finish: fn(L) -> Result<History, HistoryReadError>,
+    rng: &mut impl Rng,
 ) -> usize {
-    let expected = told(chunks_by_serde::<L>(bytes).and_then(finish));
-    let mut ways = vec![Chunking::default()];
+    let expected = describe_result(read_with_serde::<L>(bytes).and_then(finish));
+    let mut chunkings = vec![ChunkOptions::default()];
     // Small chunks mean many steps, and each step spawns threads.
     for (threads, bytes) in [(1, 1..2), (1, 2..40), (1, 40..600), (2, 40..600), (7, 200..2_000)] {
-        let bytes = chance.random_range(bytes);
-        ways.push(Chunking { threads, bytes });
+        let bytes = rng.random_range(bytes);
+        chunkings.push(ChunkOptions { threads, bytes });
     }
-    for chunking in ways {
+    for chunking in chunkings {
         let text = || String::from_utf8_lossy(bytes).into_owned();
         assert_eq!(
-            read(bytes, chunking, L::default(), finish),
+            read_and_describe(bytes, chunking, L::default(), finish),
             expected,
             "{chunking:?}:\n{}",
             text()
@@ -88,9 +88,9 @@ fn check<L: LineReader + Default>(
     usize::from(expected.starts_with('['))
 }
 
-fn chunks_by_serde<L: LineReader + Default>(bytes: &[u8]) -> Result<L, ReadError> {
-    let mut lines = BySerde(L::default());
-    chunks::read(bytes, &mut lines, Chunking::default())?;
+fn read_with_serde<L: LineConsumer + Default>(bytes: &[u8]) -> Result<L, HistoryReadError> {
+    let mut lines = SerdeOnlyReader(L::default());
+    chunks::read_lines(bytes, &mut lines, ChunkOptions::default())?;
     Ok(lines.0)
 }
 
@@ -138,76 +138,76 @@ const ERRORS: [&str; 8] = [
     "{\"kind\":[]}",
 ];
 
-fn pick<'a>(from: &[&'a str], chance: &mut impl Rng) -> &'a str {
-    from.choose(chance).unwrap()
+fn pick<'a>(from: &[&'a str], rng: &mut impl Rng) -> &'a str {
+    from.choose(rng).unwrap()
 }
 
 /// Formats one line as Squall writes it or, occasionally, with other fields or whitespace.
-fn spelled(fields: &[(&str, String)], chance: &mut impl Rng) -> String {
+fn format_line(fields: &[(&str, String)], rng: &mut impl Rng) -> String {
     let mut fields: Vec<(&str, String)> = fields.to_vec();
-    let way = chance.random_range(0..40);
-    match way {
+    let variant = rng.random_range(0..40);
+    match variant {
         0 => fields.reverse(),
-        1 => fields.push(("unknown", pick(&VALUES, chance).to_owned())),
-        2 => fields.push(fields[chance.random_range(0..fields.len())].clone()),
+        1 => fields.push(("unknown", pick(&VALUES, rng).to_owned())),
+        2 => fields.push(fields[rng.random_range(0..fields.len())].clone()),
         3 => {
-            fields.remove(chance.random_range(0..fields.len()));
+            fields.remove(rng.random_range(0..fields.len()));
         }
         _ => {}
     }
-    let (separator, colon) = if way == 4 { (", ", ": ") } else { (",", ":") };
+    let (separator, colon) = if variant == 4 { (", ", ": ") } else { (",", ":") };
     let fields: Vec<String> =
         fields.iter().map(|(name, value)| format!("\"{name}\"{colon}{value}")).collect();
-    let end = ["\n", "\r\n", " \n", "\n\n"][if way < 8 { way % 4 } else { 0 }];
+    let end = ["\n", "\r\n", " \n", "\n\n"][if variant < 8 { variant % 4 } else { 0 }];
     format!("{{{}}}{end}", fields.join(separator))
 }
 
 /// Generates a native history that is valid unless a formatting variation breaks it.
-pub(super) fn our_lines(chance: &mut impl Rng) -> String {
+pub(super) fn random_native_lines(rng: &mut impl Rng) -> String {
     let mut text = String::new();
-    if chance.random_ratio(1, 4) {
+    if rng.random_ratio(1, 4) {
         text += "{\"squall_history\":1,\"nodes\":[\"n1\"],\"x\":1}\n";
     }
-    let mut open: [Option<(&str, &str, &str)>; 3] = [None; 3];
-    for place in 0..chance.random_range(1..30_u64) {
-        let process = chance.random_range(0..3_usize);
-        let (kind, (f, key, value)) = match open[process].take() {
+    let mut pending: [Option<(&str, &str, &str)>; 3] = [None; 3];
+    for index in 0..rng.random_range(1..30_u64) {
+        let process = rng.random_range(0..3_usize);
+        let (kind, (f, key, value)) = match pending[process].take() {
             None => {
-                let f = pick(&["read", "write", "write", "cas", "add"], chance);
-                let value = if f == "read" { "null" } else { pick(&VALUES, chance) };
-                ("invoke", (f, pick(&NAMES, chance), value))
+                let f = pick(&["read", "write", "write", "cas", "add"], rng);
+                let value = if f == "read" { "null" } else { pick(&VALUES, rng) };
+                ("invoke", (f, pick(&NAMES, rng), value))
             }
             Some((f, key, value)) => {
-                let value = if f == "read" { pick(&VALUES, chance) } else { value };
-                let kind = if f == "write" && chance.random_ratio(1, 9) {
+                let value = if f == "read" { pick(&VALUES, rng) } else { value };
+                let kind = if f == "write" && rng.random_ratio(1, 9) {
                     "fail"
                 } else {
-                    pick(&["ok", "ok", "fail"], chance)
+                    pick(&["ok", "ok", "fail"], rng)
                 };
                 (kind, (f, key, value))
             }
         };
         if kind == "invoke" {
-            open[process] = Some((f, key, value));
+            pending[process] = Some((f, key, value));
         }
         let mut fields = vec![
-            ("index", place.to_string()),
-            ("time", (place * 10).to_string()),
+            ("index", index.to_string()),
+            ("time", (index * 10).to_string()),
             ("type", format!("\"{kind}\"")),
             ("process", process.to_string()),
             ("f", format!("\"{f}\"")),
             ("key", key.to_owned()),
             ("value", value.to_owned()),
-            ("node", pick(&["\"n1\"", "\"n2\"", "null"], chance).to_owned()),
+            ("node", pick(&["\"n1\"", "\"n2\"", "null"], rng).to_owned()),
         ];
         if kind == "fail" {
-            fields.push(("error", pick(&ERRORS, chance).to_owned()));
+            fields.push(("error", pick(&ERRORS, rng).to_owned()));
         }
-        if chance.random_ratio(1, 9) {
+        if rng.random_ratio(1, 9) {
             fields.remove(0);
         }
-        text += &spelled(&fields, chance);
-        if chance.random_ratio(1, 20) {
+        text += &format_line(&fields, rng);
+        if rng.random_ratio(1, 20) {
             text += "{\"time\":1,\"type\":\"info\",\"process\":\"nemesis\",\"f\":\"partition\",\"value\":{\"id\":1}}\n";
         }
     }
@@ -215,48 +215,48 @@ pub(super) fn our_lines(chance: &mut impl Rng) -> String {
 }
 
 /// Generates a history in the format with one operation per line.
-fn operation_lines(chance: &mut impl Rng) -> String {
+fn random_operation_lines(rng: &mut impl Rng) -> String {
     let mut text = String::new();
-    for place in 0..chance.random_range(1..20_u64) {
-        let f = pick(&["read", "write", "cas", "cas", "add"], chance);
+    for index in 0..rng.random_range(1..20_u64) {
+        let f = pick(&["read", "write", "cas", "cas", "add"], rng);
         let (arg, res) = match f {
             "cas" => (
-                pick(&["[1,2]", "[1,2]", "[-1,3]", "[1, 2]", "[1,\"a\"]", "1"], chance),
-                pick(&["true", "false", "null"], chance),
+                pick(&["[1,2]", "[1,2]", "[-1,3]", "[1, 2]", "[1,\"a\"]", "1"], rng),
+                pick(&["true", "false", "null"], rng),
             ),
-            "read" => ("null", pick(&VALUES, chance)),
-            _ => (pick(&VALUES, chance), "null"),
+            "read" => ("null", pick(&VALUES, rng)),
+            _ => (pick(&VALUES, rng), "null"),
         };
-        let ret = if chance.random_ratio(1, 9) {
+        let ret = if rng.random_ratio(1, 9) {
             "null".to_owned()
         } else {
-            (place * 10 + chance.random_range(0..12)).to_string()
+            (index * 10 + rng.random_range(0..12)).to_string()
         };
         let fields = [
-            ("proc", place.to_string()),
+            ("proc", index.to_string()),
             ("f", format!("\"{f}\"")),
-            ("key", pick(&NAMES, chance).to_owned()),
+            ("key", pick(&NAMES, rng).to_owned()),
             ("arg", arg.to_owned()),
             ("res", res.to_owned()),
-            ("inv", (place * 10).to_string()),
+            ("inv", (index * 10).to_string()),
             ("ret", ret),
         ];
-        text += &spelled(&fields, chance);
+        text += &format_line(&fields, rng);
     }
     text
 }
 
 /// Sometimes corrupts a few bytes of `text` or truncates it.
-fn broken(text: String, chance: &mut impl Rng) -> Vec<u8> {
+fn maybe_corrupt(text: String, rng: &mut impl Rng) -> Vec<u8> {
     let mut bytes = text.into_bytes();
-    for _ in 0..*[0, 0, 0, 1, 3].choose(chance).unwrap() {
-        let place = chance.random_range(0..bytes.len());
-        match chance.random_range(0..4) {
-            0 => bytes[place] = chance.random(),
-            1 => bytes[place] = *b"{}[]\",:\\ 019.eE-+\n\t".choose(chance).unwrap(),
-            2 => bytes.truncate(place + 1),
+    for _ in 0..*[0, 0, 0, 1, 3].choose(rng).unwrap() {
+        let index = rng.random_range(0..bytes.len());
+        match rng.random_range(0..4) {
+            0 => bytes[index] = rng.random(),
+            1 => bytes[index] = *b"{}[]\",:\\ 019.eE-+\n\t".choose(rng).unwrap(),
+            2 => bytes.truncate(index + 1),
             _ => {
-                bytes.remove(place);
+                bytes.remove(index);
             }
         }
         if bytes.is_empty() {
@@ -269,15 +269,22 @@ fn broken(text: String, chance: &mut impl Rng) -> Vec<u8> {
 const ROUNDS: usize = 400;
 
 #[test]
-fn a_history_is_the_same_by_hand_and_by_serde_in_any_chunks_on_any_threads() {
-    let mut chance = ChaCha8Rng::seed_from_u64(11);
+fn the_fast_path_agrees_with_serde_for_any_chunks_and_threads() {
+    let mut rng = ChaCha8Rng::seed_from_u64(11);
     let (mut ours, mut theirs) = (0, 0);
     for _ in 0..ROUNDS {
-        let text = our_lines(&mut chance);
-        ours +=
-            check::<Reader>(&broken(text, &mut chance), |reader| Ok(reader.finish()), &mut chance);
-        let text = operation_lines(&mut chance);
-        theirs += check::<Rows>(&broken(text, &mut chance), Rows::finish, &mut chance);
+        let text = random_native_lines(&mut rng);
+        ours += compare_chunkings::<HistoryReader>(
+            &maybe_corrupt(text, &mut rng),
+            |reader| Ok(reader.finish()),
+            &mut rng,
+        );
+        let text = random_operation_lines(&mut rng);
+        theirs += compare_chunkings::<OperationLineReader>(
+            &maybe_corrupt(text, &mut rng),
+            OperationLineReader::finish,
+            &mut rng,
+        );
     }
     // Both valid and invalid inputs must have been compared.
     for histories in [ours, theirs] {
@@ -289,7 +296,7 @@ fn a_history_is_the_same_by_hand_and_by_serde_in_any_chunks_on_any_threads() {
 }
 
 #[test]
-fn a_piece_ends_where_a_line_does_and_a_long_line_makes_a_long_chunk() {
+fn chunks_end_at_line_boundaries_even_for_long_lines() {
     let long = format!(
         "{{\"time\":1,\"type\":\"invoke\",\"process\":1,\"f\":\"write\",\"value\":\"{}\"}}\n",
         "x".repeat(10_000)
@@ -301,7 +308,7 @@ fn a_piece_ends_where_a_line_does_and_a_long_line_makes_a_long_chunk() {
     for bytes in [1, 16, 64, 4_096, 1 << 20] {
         for threads in [1, 2, 7] {
             let history =
-                History::read_chunked(text.as_bytes(), Chunking { threads, bytes }).unwrap();
+                History::read_chunked(text.as_bytes(), ChunkOptions { threads, bytes }).unwrap();
             assert_eq!((history.operations.len(), history.lines), (3, 3));
         }
     }

@@ -1,7 +1,7 @@
 //! Tests the history reader on valid, truncated and malformed files, and against the writer.
 
 mod binary;
-mod broken;
 mod chunking;
-mod good;
+mod malformed;
 mod round_trip;
+mod valid;

@@ -5,15 +5,15 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
 use crate::history::History;
-use crate::history::event::{Event, EventType, Process};
-use crate::history::mark::Header;
+use crate::history::event::{EventProcess, EventType, HistoryEvent};
+use crate::history::mark::HistoryHeader;
 use crate::history::operation::Outcome;
 use crate::history::write::{
     LineError, LineValue, OperationLine, write_event, write_header, write_operation,
 };
 
 /// Generates text with quotes, line breaks, terminal escapes, invisible and non-Latin characters.
-fn hostile_text(chance: &mut ChaCha8Rng) -> String {
+fn hostile_text(rng: &mut ChaCha8Rng) -> String {
     const PIECES: [&str; 14] = [
         "k",
         "\"",
@@ -30,25 +30,25 @@ fn hostile_text(chance: &mut ChaCha8Rng) -> String {
         "\u{10ffff}",
         "\u{2028}",
     ];
-    (0..chance.random_range(0..6)).map(|_| PIECES[chance.random_range(0..PIECES.len())]).collect()
+    (0..rng.random_range(0..6)).map(|_| PIECES[rng.random_range(0..PIECES.len())]).collect()
 }
 
 #[test]
 fn operations_come_back_as_they_were_written() {
-    let mut chance = ChaCha8Rng::seed_from_u64(20);
+    let mut rng = ChaCha8Rng::seed_from_u64(20);
     for round in 0..5_000 {
-        let (key, node, foreign, kind, message) = (
-            hostile_text(&mut chance),
-            hostile_text(&mut chance),
-            hostile_text(&mut chance),
-            hostile_text(&mut chance),
-            hostile_text(&mut chance),
+        let (key, node, text_value, kind, message) = (
+            hostile_text(&mut rng),
+            hostile_text(&mut rng),
+            hostile_text(&mut rng),
+            hostile_text(&mut rng),
+            hostile_text(&mut rng),
         );
-        let number = chance.random_range(-1_000_000_000_000_000_000..1_000_000_000_000_000_000);
+        let number = rng.random_range(-1_000_000_000_000_000_000..1_000_000_000_000_000_000);
         let value =
-            [LineValue::Null, LineValue::Number(number), LineValue::Text(&foreign)][round % 3];
-        let f = ["read", "write", "cas", "a \"function\""][chance.random_range(0..4)];
-        let (invoked_ns, process) = (chance.random_range(0..1 << 60), chance.random());
+            [LineValue::Null, LineValue::Number(number), LineValue::Text(&text_value)][round % 3];
+        let f = ["read", "write", "cas", "a \"function\""][rng.random_range(0..4)];
+        let (invoked_ns, process) = (rng.random_range(0..1 << 60), rng.random());
         let invoke = OperationLine {
             index: round as u64,
             time_ns: invoked_ns,
@@ -64,7 +64,7 @@ fn operations_come_back_as_they_were_written() {
             (EventType::Ok, Outcome::Ok),
             (EventType::Fail, Outcome::Fail),
             (EventType::Info, Outcome::Unknown),
-        ][chance.random_range(0..3)];
+        ][rng.random_range(0..3)];
         let end = OperationLine {
             time_ns: invoked_ns + 7,
             kind: kind_of_end,
@@ -108,23 +108,23 @@ fn operations_come_back_as_they_were_written() {
 
 #[test]
 fn events_and_headers_come_back_with_their_unknown_fields() {
-    let mut chance = ChaCha8Rng::seed_from_u64(21);
+    let mut rng = ChaCha8Rng::seed_from_u64(21);
     for round in 0..1_000 {
-        let mut event = Event {
+        let mut event = HistoryEvent {
             index: round,
             time: round * 10,
             kind: EventType::Info,
-            process: Process::Named("nemesis".into()),
-            f: hostile_text(&mut chance),
+            process: EventProcess::Named("nemesis".into()),
+            f: hostile_text(&mut rng),
             key: None,
-            value: json!({ "id": round, hostile_text(&mut chance): hostile_text(&mut chance) }),
+            value: json!({ "id": round, hostile_text(&mut rng): hostile_text(&mut rng) }),
             node: None,
-            error: Some(json!(hostile_text(&mut chance))),
+            error: Some(json!(hostile_text(&mut rng))),
             extra: serde_json::Map::new(),
         };
-        event.extra.insert("foreign".into(), json!([hostile_text(&mut chance)]));
-        let header: Header =
-            serde_json::from_value(json!({ "squall_history": 1, "run": hostile_text(&mut chance), "later": hostile_text(&mut chance) }))
+        event.extra.insert("foreign".into(), json!([hostile_text(&mut rng)]));
+        let header: HistoryHeader =
+            serde_json::from_value(json!({ "squall_history": 1, "run": hostile_text(&mut rng), "later": hostile_text(&mut rng) }))
                 .unwrap();
         let mut lines = Vec::new();
         write_header(&mut lines, &header);
@@ -143,16 +143,16 @@ fn no_bytes_make_the_reader_panic() {
 {"time":2,"type":"ok","process":1,"f":"append","key":"k","value":1,"error":{"kind":"x","seen":[1]}}
 {"time":3,"type":"info","process":"harness","f":"phase","value":{"name":"storm"}}
 "#;
-    let mut chance = ChaCha8Rng::seed_from_u64(22);
+    let mut rng = ChaCha8Rng::seed_from_u64(22);
     let (mut read, mut refused) = (0, 0);
     for _ in 0..20_000 {
         let mut bytes = good.to_vec();
-        for _ in 0..chance.random_range(1..6) {
-            let place = chance.random_range(0..bytes.len());
-            match chance.random_range(0..3) {
-                0 => bytes[place] = chance.random(),
-                1 => drop(bytes.remove(place)),
-                _ => bytes.insert(place, b"\"\\{}[]:,\n-19eu\0\xff"[chance.random_range(0..16)]),
+        for _ in 0..rng.random_range(1..6) {
+            let offset = rng.random_range(0..bytes.len());
+            match rng.random_range(0..3) {
+                0 => bytes[offset] = rng.random(),
+                1 => drop(bytes.remove(offset)),
+                _ => bytes.insert(offset, b"\"\\{}[]:,\n-19eu\0\xff"[rng.random_range(0..16)]),
             }
         }
         match History::read(bytes.as_slice()) {

@@ -5,51 +5,57 @@ use std::collections::VecDeque;
 
 use rustc_hash::FxHashMap;
 
-use super::calls::{Calls, Message};
-use super::messages::Messages;
-use super::{Checked, breach};
+use super::messages::LogMessageIndex;
+use super::operations::{LogMessage, ParsedLog};
+use super::{LogCheckResult, build_violation};
 
 /// Maximum number of a cycle's edges that the explanation lists.
 const EDGES_SHOWN_MAX: usize = 10;
 
 /// Adjacency list of wr edges: for each transaction, the senders of the messages that it polled.
-type Graph = Vec<Vec<(usize, Message)>>;
+type ReadsFromGraph = Vec<Vec<(usize, LogMessage)>>;
 
 /// Checks that the wr edges between committed transactions are acyclic.
 ///
 /// # Errors
 /// Returns a G1c violation if there is a cycle.
-pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
+pub(super) fn check_wr_cycles(
+    log: &ParsedLog<'_>,
+    messages: &LogMessageIndex<'_>,
+) -> LogCheckResult<()> {
     // Only an operation that both sends and polls can be on a cycle.
-    let transactions: Vec<_> = (calls.all.iter())
-        .filter(|call| call.acknowledged().next().is_some() && call.polled().next().is_some())
+    let transactions: Vec<_> = (log.operations.iter())
+        .filter(|parsed| {
+            parsed.acknowledged_sends().next().is_some()
+                && parsed.polled_messages().next().is_some()
+        })
         .collect();
     let nodes: FxHashMap<usize, usize> =
-        transactions.iter().enumerate().map(|(node, call)| (call.act.place, node)).collect();
-    let writer = |message: Message| {
-        let facts = messages.facts.get(&message).filter(|facts| facts.sends == 1)?;
-        Some((*nodes.get(&facts.sender.place)?, message))
+        transactions.iter().enumerate().map(|(node, parsed)| (parsed.op.index, node)).collect();
+    let writer = |message: LogMessage| {
+        let info = messages.by_message.get(&message).filter(|info| info.n_sends == 1)?;
+        Some((*nodes.get(&info.sender.index)?, message))
     };
-    let graph: Graph = (transactions.iter().enumerate())
-        .map(|(node, call)| {
-            let edges = call.polled().filter_map(|(message, _)| writer(message));
+    let graph: ReadsFromGraph = (transactions.iter().enumerate())
+        .map(|(node, parsed)| {
+            let edges = parsed.polled_messages().filter_map(|(message, _)| writer(message));
             edges.filter(|(writer, _)| *writer != node).collect()
         })
         .collect();
-    let Some(start) = node_on_cycle(&graph) else { return Ok(()) };
+    let Some(start) = find_node_on_cycle(&graph) else { return Ok(()) };
     let cycle = shortest_cycle(&graph, start);
     let operations: Vec<usize> =
-        cycle.iter().map(|(node, _)| transactions[*node].act.place).collect();
-    let what = "has transactions that read each other's messages (G1c)";
+        cycle.iter().map(|(node, _)| transactions[*node].op.index).collect();
+    let summary = "has transactions that read each other's messages (G1c)";
     let label = "read before the commit".to_owned();
-    Err(breach(calls.history, what, &operations, label, |words| {
-        let edge = |(index, (_, message)): (usize, &(usize, Message))| {
+    Err(build_violation(log.history, summary, &operations, label, |phrases| {
+        let edge = |(index, (_, message)): (usize, &(usize, LogMessage))| {
             format!(
                 "{} polled message {} from {}, which {} sent",
-                words.process(operations[index]),
-                calls.value(*message),
-                calls.key(message.key),
-                words.process(operations[(index + 1) % operations.len()])
+                phrases.process(operations[index]),
+                log.display_message(*message),
+                log.display_key(message.key),
+                phrases.process(operations[(index + 1) % operations.len()])
             )
         };
         let edges: Vec<String> = cycle.iter().enumerate().take(EDGES_SHOWN_MAX).map(edge).collect();
@@ -64,7 +70,7 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>) -> Checked<()> {
 }
 
 /// Returns a node that lies on a cycle, using an iterative depth-first search.
-fn node_on_cycle(graph: &Graph) -> Option<usize> {
+fn find_node_on_cycle(graph: &ReadsFromGraph) -> Option<usize> {
     let mut next_edge = vec![0; graph.len()];
     let mut is_on_path = vec![false; graph.len()];
     for root in 0..graph.len() {
@@ -87,8 +93,8 @@ fn node_on_cycle(graph: &Graph) -> Option<usize> {
 
 /// Returns the nodes of the shortest cycle through `start`, each with the message of its outgoing
 /// edge.
-fn shortest_cycle(graph: &Graph, start: usize) -> Vec<(usize, Message)> {
-    let mut reached_by: Vec<Option<(usize, Message)>> = vec![None; graph.len()];
+fn shortest_cycle(graph: &ReadsFromGraph, start: usize) -> Vec<(usize, LogMessage)> {
+    let mut reached_by: Vec<Option<(usize, LogMessage)>> = vec![None; graph.len()];
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front().filter(|_| reached_by[start].is_none()) {
         for &(target, message) in &graph[node] {
@@ -98,7 +104,7 @@ fn shortest_cycle(graph: &Graph, start: usize) -> Vec<(usize, Message)> {
             }
         }
     }
-    let previous = |&(node, _): &(usize, Message)| reached_by[node].filter(|_| node != start);
+    let previous = |&(node, _): &(usize, LogMessage)| reached_by[node].filter(|_| node != start);
     let mut cycle: Vec<_> = std::iter::successors(reached_by[start], previous).collect();
     cycle.reverse();
     cycle

@@ -11,60 +11,68 @@
 
 use rustc_hash::FxHashMap;
 
-use super::breach;
-use super::calls::{Calls, Key, Message};
-use super::consumers::{Coverage, FullRead};
-use super::messages::Messages;
-use crate::invariants::breach::counted;
-use crate::invariants::object::Act;
-use crate::invariants::{Breach, Ruling};
+use super::build_violation;
+use super::consumers::{ConsumerCoverage, ReadFromBeginning};
+use super::messages::LogMessageIndex;
+use super::operations::{LogMessage, ParsedLog, PartitionId};
+use crate::invariants::object::TimedOperation;
+use crate::invariants::violation::pluralise;
+use crate::invariants::{InvariantResult, InvariantViolation};
 
 /// An acknowledged message that no poll returned.
-pub(super) struct Unpolled<'a> {
-    send: Act<'a>,
-    message: Message,
+pub(super) struct UnpolledMessage<'a> {
+    send: TimedOperation<'a>,
+    message: LogMessage,
     offset: Option<u64>,
 }
 
 /// Returns the acknowledged messages that no poll returned, in send order.
-pub(super) fn unpolled<'a>(calls: &Calls<'a>, messages: &Messages<'_>) -> Vec<Unpolled<'a>> {
+pub(super) fn unpolled_messages<'a>(
+    log: &ParsedLog<'a>,
+    messages: &LogMessageIndex<'_>,
+) -> Vec<UnpolledMessage<'a>> {
     let mut unpolled = Vec::new();
-    for call in &calls.all {
-        for (message, offset) in call.acknowledged() {
+    for parsed in &log.operations {
+        for (message, offset) in parsed.acknowledged_sends() {
             let is_polled = match offset {
-                Some(offset) => messages.slots[&(message.key, offset)].is_polled,
-                None => messages.facts[&message].is_polled,
+                Some(offset) => messages.by_offset[&(message.key, offset)].is_polled,
+                None => messages.by_message[&message].is_polled,
             };
             if !is_polled {
-                unpolled.push(Unpolled { send: call.act, message, offset });
+                unpolled.push(UnpolledMessage { send: parsed.op, message, offset });
             }
         }
     }
     unpolled
 }
 
-pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>, coverage: &Coverage<'_>) -> Ruling {
-    let unpolled = unpolled(calls, messages);
+pub(super) fn check_lost_messages(
+    log: &ParsedLog<'_>,
+    messages: &LogMessageIndex<'_>,
+    coverage: &ConsumerCoverage<'_>,
+) -> InvariantResult {
+    let unpolled = unpolled_messages(log, messages);
     if unpolled.is_empty() {
         return Ok(None);
     }
-    let total = counted(unpolled.len(), "acknowledged message");
-    let sends = calls.all.iter().filter(|call| call.acknowledged().next().is_some());
-    let last_ack_ns = sends.map(|call| call.act.ended_ns).max().unwrap_or(i64::MIN);
-    let is_final = |read: &&FullRead<'_>| read.assign.began_ns > last_ack_ns;
-    let lost = between_polled(calls, messages, coverage).or_else(|| {
+    let total = pluralise(unpolled.len(), "acknowledged message");
+    let sends = log.operations.iter().filter(|parsed| parsed.acknowledged_sends().next().is_some());
+    let last_ack_ns = sends.map(|parsed| parsed.op.end_ns).max().unwrap_or(i64::MIN);
+    let is_final = |read: &&ReadFromBeginning<'_>| read.assign.start_ns > last_ack_ns;
+    let lost = find_gap_violation(log, messages, coverage).or_else(|| {
         unpolled.iter().find_map(|unpolled| {
             let read = coverage.finished.get(&unpolled.message.key).filter(is_final)?;
-            Some(missing_at_the_end(calls, unpolled, read))
+            Some(final_read_violation(log, unpolled, read))
         })
     });
     if let Some(mut lost) = lost {
-        lost.because.push(format!("in total, the history has {total} that no consumer polled"));
+        lost.notes.push(format!("in total, the history has {total} that no consumer polled"));
         return Ok(Some(*lost));
     }
-    for Unpolled { send, message, .. } in &unpolled {
-        let is_later = |read: &&FullRead<'_>| read.assign.began_ns > send.ended_ns;
-        let (read, why) = if let Some(read) = coverage.started.get(&message.key).filter(is_final) {
+    for UnpolledMessage { send, message, .. } in &unpolled {
+        let is_later = |read: &&ReadFromBeginning<'_>| read.assign.start_ns > send.end_ns;
+        let (read, advice) = if let Some(read) = coverage.started.get(&message.key).filter(is_final)
+        {
             (read, "keep polling until a poll returns no messages")
         } else if let Some(read) = coverage.finished.get(&message.key).filter(is_later) {
             (read, "read from the beginning again after the last send")
@@ -74,80 +82,93 @@ pub(super) fn check(calls: &Calls<'_>, messages: &Messages<'_>, coverage: &Cover
         return Err(format!(
             "the history has {total} that no consumer polled, and the consumer that started from \
              the beginning on line {} did not reach message {} in {}; to distinguish lost \
-             messages from delayed ones, {why}",
-            read.assign.invoked_line(),
-            calls.value(*message),
-            calls.key(message.key)
+             messages from delayed ones, {advice}",
+            read.assign.invoke_line(),
+            log.display_message(*message),
+            log.display_key(message.key)
         ));
     }
     Ok(None)
 }
 
-fn missing_at_the_end(
-    calls: &Calls<'_>,
-    Unpolled { send, message, offset }: &Unpolled<'_>,
-    FullRead { assign, last_poll }: &FullRead<'_>,
-) -> Box<Breach> {
-    let (value, key) = (calls.value(*message), calls.key(message.key));
+fn final_read_violation(
+    log: &ParsedLog<'_>,
+    UnpolledMessage { send, message, offset }: &UnpolledMessage<'_>,
+    ReadFromBeginning { assign, last_poll }: &ReadFromBeginning<'_>,
+) -> Box<InvariantViolation> {
+    let (value, key) = (log.display_message(*message), log.display_key(message.key));
     let offset = offset.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
-    let operations = [send.place, assign.place, last_poll.place];
-    breach(calls.history, "lost a message", &operations, format!("{value} is missing"), |words| {
-        format!(
-            "{} sent message {value} to {key}{offset}, but the message is missing: after the last \
+    let operations = [send.index, assign.index, last_poll.index];
+    build_violation(
+        log.history,
+        "lost a message",
+        &operations,
+        format!("{value} is missing"),
+        |phrases| {
+            format!(
+                "{} sent message {value} to {key}{offset}, but the message is missing: after the last \
              send, {} polled from the beginning until a poll returned nothing, and never received \
              it",
-            words.process(send.place),
-            words.process(assign.place)
-        )
-    })
+                phrases.process(send.index),
+                phrases.process(assign.index)
+            )
+        },
+    )
 }
 
 /// Finds the first unpolled message that lies between two polled messages of the same key.
-fn between_polled(
-    calls: &Calls<'_>,
-    messages: &Messages<'_>,
-    coverage: &Coverage<'_>,
-) -> Option<Box<Breach>> {
-    let unknown_polls = UnknownPolls::new(coverage);
-    let mut previous: Option<(Key, u64)> = None;
-    for (&(key, after), slot) in &messages.slots {
+fn find_gap_violation(
+    log: &ParsedLog<'_>,
+    messages: &LogMessageIndex<'_>,
+    coverage: &ConsumerCoverage<'_>,
+) -> Option<Box<InvariantViolation>> {
+    let unknown_polls = UnknownPollIntervals::new(coverage);
+    let mut previous: Option<(PartitionId, u64)> = None;
+    for (&(key, after), slot) in &messages.by_offset {
         let Some(polled_ns) = slot.polled_ns else { continue };
         let Some((_, before)) = previous.replace((key, after)).filter(|it| it.0 == key) else {
             continue;
         };
-        let lost = messages.at(key, before + 1..after).find(|(_, slot)| {
-            !slot.is_polled && !unknown_polls.any_during(key, messages.sent_ns(slot), polled_ns)
+        let lost = messages.in_range(key, before + 1..after).find(|(_, slot)| {
+            !slot.is_polled
+                && !unknown_polls.any_overlaps(key, messages.earliest_send_ns(slot), polled_ns)
         });
         let Some((offset, lost)) = lost else { continue };
         let poll_of = |offset: u64| {
-            let polls = calls.all.iter().filter(|call| call.act.is_ok());
-            let mut polls = polls.filter(|call| {
-                call.polled().any(|(message, at)| (message.key, at) == (key, offset))
+            let polls = log.operations.iter().filter(|parsed| parsed.op.is_ok());
+            let mut polls = polls.filter(|parsed| {
+                parsed.polled_messages().any(|(message, at)| (message.key, at) == (key, offset))
             });
-            polls.next().map(|call| call.act.place)
+            polls.next().map(|parsed| parsed.op.index)
         };
         let operations: Vec<usize> =
             [before, after].into_iter().filter_map(poll_of).chain([lost.source]).collect();
         let label = "never polled".to_owned();
-        return Some(breach(calls.history, "lost a message", &operations, label, |words| {
-            format!(
-                "{} sent message {} to {} at offset {offset}, but no consumer received it, \
+        return Some(build_violation(
+            log.history,
+            "lost a message",
+            &operations,
+            label,
+            |phrases| {
+                format!(
+                    "{} sent message {} to {} at offset {offset}, but no consumer received it, \
                  although offsets {before} and {after} were both polled",
-                words.process(lost.source),
-                calls.value(lost.message),
-                calls.key(key)
-            )
-        }));
+                    phrases.process(lost.source),
+                    log.display_message(lost.message),
+                    log.display_key(key)
+                )
+            },
+        ));
     }
     None
 }
 
 /// Intervals of the polls with unknown results, by key and sorted by invocation time. Each end time
 /// is the running maximum, for binary search.
-struct UnknownPolls(FxHashMap<Option<Key>, Vec<(i64, i64)>>);
+struct UnknownPollIntervals(FxHashMap<Option<PartitionId>, Vec<(i64, i64)>>);
 
-impl UnknownPolls {
-    fn new(coverage: &Coverage<'_>) -> UnknownPolls {
+impl UnknownPollIntervals {
+    fn new(coverage: &ConsumerCoverage<'_>) -> UnknownPollIntervals {
         let mut by_key = coverage.unknown_polls.clone();
         for polls in by_key.values_mut() {
             polls.sort_unstable();
@@ -155,14 +176,14 @@ impl UnknownPolls {
                 polls[index].1 = polls[index].1.max(polls[index - 1].1);
             }
         }
-        UnknownPolls(by_key)
+        UnknownPollIntervals(by_key)
     }
 
     /// Returns whether a poll that may have read `key` overlaps the interval from `from_ns` to
     /// `to_ns`.
-    fn any_during(&self, key: Key, from_ns: i64, to_ns: i64) -> bool {
+    fn any_overlaps(&self, key: PartitionId, from_ns: i64, to_ns: i64) -> bool {
         [Some(key), None].iter().filter_map(|key| self.0.get(key)).any(|polls| {
-            let begun = polls.partition_point(|(began_ns, _)| *began_ns <= to_ns);
+            let begun = polls.partition_point(|(invoked_ns, _)| *invoked_ns <= to_ns);
             begun > 0 && polls[begun - 1].1 >= from_ns
         })
     }

@@ -7,18 +7,18 @@ use std::ops::Range;
 
 use rustc_hash::FxHashMap;
 
-use super::calls::{Calls, Key, Message, Step};
-use super::{Checked, breach};
-use crate::invariants::object::Act;
+use super::operations::{LogMessage, LogMicroOp, ParsedLog, PartitionId};
+use super::{LogCheckResult, build_violation};
+use crate::invariants::object::TimedOperation;
 
 /// The sends, offsets and polls recorded for one message.
-pub(super) struct Facts<'a> {
+pub(super) struct LogMessageInfo<'a> {
     /// The earliest send that did not fail, or else the first failed send.
-    pub(super) sender: Act<'a>,
+    pub(super) sender: TimedOperation<'a>,
     /// Number of sends of the message that did not fail.
-    pub(super) sends: usize,
+    pub(super) n_sends: usize,
     /// Number of offsets at which the message appears.
-    copies: usize,
+    n_copies: usize,
     /// The first offset at which the message was seen.
     first_offset: u64,
     /// Whether any poll returned the message, even an aborted one.
@@ -26,8 +26,8 @@ pub(super) struct Facts<'a> {
 }
 
 /// The message at one offset of a key.
-pub(super) struct Slot {
-    pub(super) message: Message,
+pub(super) struct OffsetEntry {
+    pub(super) message: LogMessage,
     /// Index of the first operation that saw the message at this offset.
     pub(super) source: usize,
     /// Completion time of the earliest successful poll of this offset.
@@ -37,48 +37,49 @@ pub(super) struct Slot {
 }
 
 /// All messages of a log, indexed by message and by offset.
-pub(super) struct Messages<'a> {
+pub(super) struct LogMessageIndex<'a> {
     /// Includes every message in `by_offset`.
-    pub(super) facts: FxHashMap<Message, Facts<'a>>,
-    pub(super) slots: BTreeMap<(Key, u64), Slot>,
+    pub(super) by_message: FxHashMap<LogMessage, LogMessageInfo<'a>>,
+    pub(super) by_offset: BTreeMap<(PartitionId, u64), OffsetEntry>,
 }
 
-impl<'a> Messages<'a> {
+impl<'a> LogMessageIndex<'a> {
     /// Indexes the messages of all sends and polls.
     ///
     /// # Errors
     /// Returns a violation if a polled message was never sent, or operations disagree about an
     /// offset.
-    pub(super) fn index(calls: &Calls<'a>) -> Checked<Messages<'a>> {
-        let mut messages = Messages { facts: FxHashMap::default(), slots: BTreeMap::new() };
-        for call in &calls.all {
-            let answered = call.acknowledged().map(|(message, _)| message);
+    pub(super) fn build(log: &ParsedLog<'a>) -> LogCheckResult<LogMessageIndex<'a>> {
+        let mut messages =
+            LogMessageIndex { by_message: FxHashMap::default(), by_offset: BTreeMap::new() };
+        for parsed in &log.operations {
+            let acknowledged = parsed.acknowledged_sends().map(|(message, _)| message);
             // Some files record the value only in the completion.
-            let only_answered = answered.filter(|message| !call.sends.contains(message));
-            for message in call.sends.iter().copied().chain(only_answered) {
-                messages.record_send(call.act, message);
+            let only_acknowledged = acknowledged.filter(|message| !parsed.sends.contains(message));
+            for message in parsed.sends.iter().copied().chain(only_acknowledged) {
+                messages.record_send(parsed.op, message);
             }
         }
-        for call in calls.all.iter().filter(|call| call.act.is_ok()) {
-            for step in &call.steps {
-                match step {
-                    Step::Send(message, Some(offset)) => {
-                        messages.record_offset(calls, &call.act, *message, *offset)?;
+        for parsed in log.operations.iter().filter(|parsed| parsed.op.is_ok()) {
+            for micro_op in &parsed.micro_ops {
+                match micro_op {
+                    LogMicroOp::Send(message, Some(offset)) => {
+                        messages.record_offset(log, &parsed.op, *message, *offset)?;
                     }
-                    Step::Poll(Some(records)) => {
+                    LogMicroOp::Poll(Some(records)) => {
                         for &(message, offset) in records {
-                            messages.record_poll(calls, &call.act, message, offset)?;
+                            messages.record_poll(log, &parsed.op, message, offset)?;
                         }
                     }
-                    Step::Send(_, None) | Step::Poll(None) => {}
+                    LogMicroOp::Send(_, None) | LogMicroOp::Poll(None) => {}
                 }
             }
         }
-        for (message, offset) in calls.all.iter().flat_map(|call| call.polled()) {
-            if let Some(facts) = messages.facts.get_mut(&message) {
-                facts.is_polled = true;
+        for (message, offset) in log.operations.iter().flat_map(|parsed| parsed.polled_messages()) {
+            if let Some(info) = messages.by_message.get_mut(&message) {
+                info.is_polled = true;
             }
-            if let Some(slot) = messages.slots.get_mut(&(message.key, offset)) {
+            if let Some(slot) = messages.by_offset.get_mut(&(message.key, offset)) {
                 slot.is_polled |= slot.message == message;
             }
         }
@@ -86,107 +87,138 @@ impl<'a> Messages<'a> {
     }
 
     /// Returns the messages of `key` within a range of offsets.
-    pub(super) fn at(&self, key: Key, offsets: Range<u64>) -> impl Iterator<Item = (u64, &Slot)> {
-        let slots = self.slots.range((key, offsets.start)..(key, offsets.end));
+    pub(super) fn in_range(
+        &self,
+        key: PartitionId,
+        offsets: Range<u64>,
+    ) -> impl Iterator<Item = (u64, &OffsetEntry)> {
+        let slots = self.by_offset.range((key, offsets.start)..(key, offsets.end));
         slots.map(|((_, offset), slot)| (*offset, slot))
     }
 
     /// Returns the earliest time at which this message can have entered the log.
-    pub(super) fn sent_ns(&self, slot: &Slot) -> i64 {
-        self.facts[&slot.message].sender.began_ns
+    pub(super) fn earliest_send_ns(&self, slot: &OffsetEntry) -> i64 {
+        self.by_message[&slot.message].sender.start_ns
     }
 
-    fn record_send(&mut self, sender: Act<'a>, message: Message) {
-        let new = Facts { sender, sends: 0, copies: 0, first_offset: 0, is_polled: false };
-        let facts = self.facts.entry(message).or_insert(new);
+    fn record_send(&mut self, sender: TimedOperation<'a>, message: LogMessage) {
+        let new =
+            LogMessageInfo { sender, n_sends: 0, n_copies: 0, first_offset: 0, is_polled: false };
+        let info = self.by_message.entry(message).or_insert(new);
         if !sender.is_failed() {
-            if facts.sends == 0 || sender.began_ns < facts.sender.began_ns {
-                facts.sender = sender;
+            if info.n_sends == 0 || sender.start_ns < info.sender.start_ns {
+                info.sender = sender;
             }
-            facts.sends += 1;
+            info.n_sends += 1;
         }
     }
 
     fn record_poll(
         &mut self,
-        calls: &Calls<'_>,
-        poll: &Act<'_>,
-        message: Message,
+        log: &ParsedLog<'_>,
+        poll: &TimedOperation<'_>,
+        message: LogMessage,
         offset: u64,
-    ) -> Checked<()> {
-        let facts = self.facts.get(&message);
-        if facts.is_none_or(|facts| facts.sends == 0) {
-            let why = if facts.is_some() {
+    ) -> LogCheckResult<()> {
+        let info = self.by_message.get(&message);
+        if info.is_none_or(|info| info.n_sends == 0) {
+            let why = if info.is_some() {
                 "although the send of that message had failed (G1a)"
             } else {
                 "but no producer sent that message"
             };
-            let sender = facts.map(|facts| facts.sender.place);
-            let operations: Vec<usize> = sender.into_iter().chain([poll.place]).collect();
-            let what = "delivered a message that was never sent successfully";
-            return Err(breach(calls.history, what, &operations, "never sent".into(), |words| {
-                let (value, key) = (calls.value(message), calls.key(message.key));
-                format!("{} polled message {value} from {key}, {why}", words.process(poll.place))
-            }));
+            let sender = info.map(|info| info.sender.index);
+            let operations: Vec<usize> = sender.into_iter().chain([poll.index]).collect();
+            let summary = "delivered a message that was never sent successfully";
+            return Err(build_violation(
+                log.history,
+                summary,
+                &operations,
+                "never sent".into(),
+                |phrases| {
+                    let (value, key) = (log.display_message(message), log.display_key(message.key));
+                    format!(
+                        "{} polled message {value} from {key}, {why}",
+                        phrases.process(poll.index)
+                    )
+                },
+            ));
         }
-        self.record_offset(calls, poll, message, offset)?;
-        if let Some(slot) = self.slots.get_mut(&(message.key, offset)) {
-            slot.polled_ns = Some(slot.polled_ns.unwrap_or(i64::MAX).min(poll.ended_ns));
+        self.record_offset(log, poll, message, offset)?;
+        if let Some(slot) = self.by_offset.get_mut(&(message.key, offset)) {
+            slot.polled_ns = Some(slot.polled_ns.unwrap_or(i64::MAX).min(poll.end_ns));
         }
         Ok(())
     }
 
     fn record_offset(
         &mut self,
-        calls: &Calls<'_>,
-        act: &Act<'_>,
-        message: Message,
+        log: &ParsedLog<'_>,
+        op: &TimedOperation<'_>,
+        message: LogMessage,
         offset: u64,
-    ) -> Checked<()> {
-        let (key, value) = (|| calls.key(message.key), || calls.value(message));
-        match self.slots.entry((message.key, offset)) {
+    ) -> LogCheckResult<()> {
+        let (key, value) = (|| log.display_key(message.key), || log.display_message(message));
+        match self.by_offset.entry((message.key, offset)) {
             Entry::Occupied(slot) if slot.get().message == message => return Ok(()),
             Entry::Occupied(slot) => {
-                let (other, source) = (calls.value(slot.get().message), slot.get().source);
-                let (what, label) = (
+                let (other, source) = (log.display_message(slot.get().message), slot.get().source);
+                let (summary, label) = (
                     "has two different messages at the same offset",
                     format!("offset holds {other}"),
                 );
-                return Err(breach(calls.history, what, &[source, act.place], label, |words| {
-                    format!(
-                        "{} and {} saw different messages at offset {offset} of {}: {other} and {}",
-                        words.process(source),
-                        words.process(act.place),
-                        key(),
-                        value()
-                    )
-                }));
+                return Err(build_violation(
+                    log.history,
+                    summary,
+                    &[source, op.index],
+                    label,
+                    |phrases| {
+                        format!(
+                            "{} and {} saw different messages at offset {offset} of {}: {other} and {}",
+                            phrases.process(source),
+                            phrases.process(op.index),
+                            key(),
+                            value()
+                        )
+                    },
+                ));
             }
             Entry::Vacant(slot) => {
-                slot.insert(Slot { message, source: act.place, polled_ns: None, is_polled: false });
+                slot.insert(OffsetEntry {
+                    message,
+                    source: op.index,
+                    polled_ns: None,
+                    is_polled: false,
+                });
             }
         }
-        let Some(facts) = self.facts.get_mut(&message) else { return Ok(()) };
-        facts.copies += 1;
-        if facts.copies == 1 {
-            facts.first_offset = offset;
+        let Some(info) = self.by_message.get_mut(&message) else { return Ok(()) };
+        info.n_copies += 1;
+        if info.n_copies == 1 {
+            info.first_offset = offset;
         }
-        if facts.copies <= facts.sends {
+        if info.n_copies <= info.n_sends {
             return Ok(());
         }
-        let other = facts.first_offset;
-        let copies = self.slots.values().filter(|slot| slot.message == message);
-        let operations: Vec<usize> = copies.map(|slot| slot.source).chain([act.place]).collect();
+        let other = info.first_offset;
+        let copies = self.by_offset.values().filter(|slot| slot.message == message);
+        let operations: Vec<usize> = copies.map(|slot| slot.source).chain([op.index]).collect();
         let label = format!("{} also at offset {other}", value());
-        Err(breach(calls.history, "has a duplicate message", &operations, label, |words| {
-            format!(
-                "{} saw message {} at offset {offset} of {}, but the same message is also at \
+        Err(build_violation(
+            log.history,
+            "has a duplicate message",
+            &operations,
+            label,
+            |phrases| {
+                format!(
+                    "{} saw message {} at offset {offset} of {}, but the same message is also at \
                  offset {other}",
-                words.process(act.place),
-                value(),
-                key()
-            )
-        }))
+                    phrases.process(op.index),
+                    value(),
+                    key()
+                )
+            },
+        ))
     }
 }
 
@@ -194,26 +226,32 @@ impl<'a> Messages<'a> {
 ///
 /// # Errors
 /// Returns a violation if an acknowledged send has a lower offset than the producer's previous one.
-pub(super) fn check_producers(calls: &Calls<'_>) -> Checked<()> {
-    let mut latest: FxHashMap<(u64, Key), (u64, Message, usize)> = FxHashMap::default();
-    for call in &calls.all {
-        for (message, offset) in call.acknowledged() {
+pub(super) fn check_producers(log: &ParsedLog<'_>) -> LogCheckResult<()> {
+    let mut latest: FxHashMap<(u64, PartitionId), (u64, LogMessage, usize)> = FxHashMap::default();
+    for parsed in &log.operations {
+        for (message, offset) in parsed.acknowledged_sends() {
             let Some(offset) = offset else { continue };
-            let (producer, send) = ((call.act.process(), message.key), call.act.place);
+            let (producer, send) = ((parsed.op.process(), message.key), parsed.op.index);
             let previous = latest.insert(producer, (offset, message, send));
             if let Some((higher, earlier, first)) = previous.filter(|it| it.0 > offset) {
-                let (what, label) =
+                let (summary, label) =
                     ("reordered a producer's messages", format!("after offset {higher}"));
-                return Err(breach(calls.history, what, &[first, send], label, |words| {
-                    format!(
-                        "{} sent message {} to {} and got offset {higher}, then sent message {} \
+                return Err(build_violation(
+                    log.history,
+                    summary,
+                    &[first, send],
+                    label,
+                    |phrases| {
+                        format!(
+                            "{} sent message {} to {} and got offset {higher}, then sent message {} \
                          and got the lower offset {offset}",
-                        words.process(send),
-                        calls.value(earlier),
-                        calls.key(message.key),
-                        calls.value(message)
-                    )
-                }));
+                            phrases.process(send),
+                            log.display_message(earlier),
+                            log.display_key(message.key),
+                            log.display_message(message)
+                        )
+                    },
+                ));
             }
         }
     }

@@ -2,148 +2,158 @@
 
 use rustc_hash::FxHashMap;
 
-use super::super::object::{Act, Object};
-use crate::model::Value;
+use super::super::object::{ObjectHistory, TimedOperation};
+use crate::model::ModelValue;
 
 /// The result of a Jepsen drain whose elements are recorded as separate dequeues.
 const EXHAUSTED: [&str; 2] = [":exhausted", "exhausted"];
 
 /// Returns whether an error or result says that the queue was empty.
-fn says_empty(text: &str) -> bool {
+fn indicates_empty(text: &str) -> bool {
     let text = text.to_lowercase();
     ["empty", "exhausted"].into_iter().any(|word| text.contains(word))
 }
 
 /// The enqueue or dequeue of one element.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Move {
+pub(super) struct ElementMove {
     /// Index into [`QueueFlow::elements`].
     pub(super) element: u32,
-    pub(super) began_ns: i64,
-    pub(super) ended_ns: i64,
+    pub(super) start_ns: i64,
+    pub(super) end_ns: i64,
     /// Index of the operation in the history.
-    pub(super) place: usize,
+    pub(super) index: usize,
 }
 
 /// All enqueues and dequeues of one queue.
 #[derive(Default)]
-pub(super) struct Flow {
+pub(super) struct QueueFlow {
     /// The distinct elements.
-    pub(super) elements: Vec<Value>,
+    pub(super) elements: Vec<ModelValue>,
     /// Sorted by element, then by invocation time.
-    pub(super) ins: Vec<Move>,
+    pub(super) enqueues: Vec<ElementMove>,
     /// Sorted by element, then by completion time.
-    pub(super) outs: Vec<Move>,
+    pub(super) dequeues: Vec<ElementMove>,
     /// Number of indeterminate dequeues, each of which may have removed one element.
-    pub(super) hidden: usize,
+    pub(super) n_unknown_dequeues: usize,
     /// Whether an indeterminate drain may have removed any number of elements.
-    pub(super) hides_all: bool,
+    pub(super) has_unknown_drain: bool,
     /// The successful drain that was invoked last.
-    pub(super) last_drain: Option<Drain>,
+    pub(super) last_drain: Option<SuccessfulDrain>,
     /// The last-invoked dequeue that succeeded or found the queue empty.
-    pub(super) last_look: Option<Look>,
+    pub(super) last_dequeue: Option<DefiniteDequeue>,
     /// Line of a drain that does not list the elements that it removed.
-    pub(super) silent_line: Option<u64>,
+    pub(super) unlisted_drain_line: Option<u64>,
 }
 
 /// A dequeue that returned an element or found the queue empty.
 #[derive(Clone, Copy)]
-pub(super) struct Look {
-    pub(super) place: usize,
-    pub(super) began_ns: i64,
+pub(super) struct DefiniteDequeue {
+    pub(super) index: usize,
+    pub(super) start_ns: i64,
     /// The dequeued element, or `None` if the queue was empty.
     pub(super) element: Option<u32>,
 }
 
-pub(super) struct Drain {
-    pub(super) place: usize,
-    pub(super) began_ns: i64,
+pub(super) struct SuccessfulDrain {
+    pub(super) index: usize,
+    pub(super) start_ns: i64,
 }
 
-impl Flow {
+impl QueueFlow {
     /// Collects the enqueues, dequeues and drains of `object`.
     ///
     /// # Errors
     /// Returns the reason for an unknown verdict if a value is not valid for a queue.
-    pub(super) fn of(object: &Object<'_>) -> Result<Flow, String> {
-        let mut flow = Flow::default();
-        let mut numbers: FxHashMap<Value, u32> = FxHashMap::default();
-        for act in object.acts() {
-            let mut moved = |element: Value| {
-                let next = numbers.len() as u32;
-                Move {
-                    element: *numbers.entry(element).or_insert(next),
-                    began_ns: act.began_ns,
-                    ended_ns: act.ended_ns,
-                    place: act.place,
+    pub(super) fn from_object(object: &ObjectHistory<'_>) -> Result<QueueFlow, String> {
+        let mut flow = QueueFlow::default();
+        let mut ids: FxHashMap<ModelValue, u32> = FxHashMap::default();
+        for op in object.non_failed_ops() {
+            let mut to_move = |element: ModelValue| {
+                let next = ids.len() as u32;
+                ElementMove {
+                    element: *ids.entry(element).or_insert(next),
+                    start_ns: op.start_ns,
+                    end_ns: op.end_ns,
+                    index: op.index,
                 }
             };
-            match (act.f, act.is_ok()) {
+            match (op.f, op.is_ok()) {
                 // An empty queue returns null, so a null element would be ambiguous.
-                ("enqueue", _) if act.argument() == Value::Null => return Err(act.doubt()),
-                ("enqueue", _) => flow.ins.push(moved(act.argument())),
+                ("enqueue", _) if op.argument() == ModelValue::Null => {
+                    return Err(op.bad_value_reason());
+                }
+                ("enqueue", _) => flow.enqueues.push(to_move(op.argument())),
                 ("dequeue", true) => {
-                    let taken = Some(act.seen()).filter(|seen| *seen != Value::Null).map(moved);
+                    let taken =
+                        Some(op.result()).filter(|result| *result != ModelValue::Null).map(to_move);
                     let element = taken.map(|taken| taken.element);
-                    let (place, began_ns) = (act.place, act.began_ns);
-                    if flow.last_look.is_none_or(|last| last.began_ns < began_ns) {
-                        flow.last_look = Some(Look { place, began_ns, element });
+                    let (index, start_ns) = (op.index, op.start_ns);
+                    if flow.last_dequeue.is_none_or(|last| last.start_ns < start_ns) {
+                        flow.last_dequeue = Some(DefiniteDequeue { index, start_ns, element });
                     }
-                    flow.outs.extend(taken);
+                    flow.dequeues.extend(taken);
                 }
-                ("dequeue", false) => flow.hidden += 1,
+                ("dequeue", false) => flow.n_unknown_dequeues += 1,
                 (_, true) => {
-                    let drained = flow.drained(&act)?;
-                    flow.outs.extend(drained.into_iter().map(moved));
+                    let drained = flow.record_drain(&op)?;
+                    flow.dequeues.extend(drained.into_iter().map(to_move));
                 }
-                (_, false) => flow.hides_all = true,
+                (_, false) => flow.has_unknown_drain = true,
             }
         }
         // Some clients report an empty queue as a failure.
-        for act in object.with_failed().filter(|act| act.f == "dequeue" && act.is_failed()) {
-            let is_empty = act.error().is_some_and(says_empty) || says_empty(&act.seen_json());
-            if is_empty && flow.last_look.is_none_or(|last| last.began_ns < act.began_ns) {
-                flow.last_look =
-                    Some(Look { place: act.place, began_ns: act.began_ns, element: None });
+        for op in object.ops_including_failed().filter(|op| op.f == "dequeue" && op.is_failed()) {
+            let is_empty =
+                op.error().is_some_and(indicates_empty) || indicates_empty(&op.result_json());
+            if is_empty && flow.last_dequeue.is_none_or(|last| last.start_ns < op.start_ns) {
+                flow.last_dequeue =
+                    Some(DefiniteDequeue { index: op.index, start_ns: op.start_ns, element: None });
             }
         }
-        flow.ins.sort_unstable_by_key(|enqueue| (enqueue.element, enqueue.began_ns, enqueue.place));
-        flow.outs.sort_unstable_by_key(|out| (out.element, out.ended_ns, out.place));
-        let mut elements: Vec<(u32, Value)> =
-            numbers.into_iter().map(|(element, number)| (number, element)).collect();
-        elements.sort_unstable_by_key(|&(number, _)| number);
+        flow.enqueues
+            .sort_unstable_by_key(|enqueue| (enqueue.element, enqueue.start_ns, enqueue.index));
+        flow.dequeues.sort_unstable_by_key(|out| (out.element, out.end_ns, out.index));
+        let mut elements: Vec<(u32, ModelValue)> =
+            ids.into_iter().map(|(element, id)| (id, element)).collect();
+        elements.sort_unstable_by_key(|&(id, _)| id);
         flow.elements = elements.into_iter().map(|(_, element)| element).collect();
         Ok(flow)
     }
 
     /// Records a successful drain and returns the elements that it removed.
-    fn drained(&mut self, drain: &Act<'_>) -> Result<Vec<Value>, String> {
-        let last = self.last_drain.as_ref().map(|last| last.began_ns);
-        if last.is_none_or(|last_ns| last_ns < drain.began_ns) {
-            self.last_drain = Some(Drain { place: drain.place, began_ns: drain.began_ns });
+    fn record_drain(&mut self, drain: &TimedOperation<'_>) -> Result<Vec<ModelValue>, String> {
+        let last = self.last_drain.as_ref().map(|last| last.start_ns);
+        if last.is_none_or(|last_ns| last_ns < drain.start_ns) {
+            self.last_drain =
+                Some(SuccessfulDrain { index: drain.index, start_ns: drain.start_ns });
         }
-        let seen = drain.seen();
-        if seen == Value::Null {
-            self.silent_line = Some(drain.seen_line());
+        let result = drain.result();
+        if result == ModelValue::Null {
+            self.unlisted_drain_line = Some(drain.result_line());
         }
-        let is_elsewhere = |text: String| EXHAUSTED.contains(&text.as_str());
-        match seen.members() {
+        let is_exhausted = |text: String| EXHAUSTED.contains(&text.as_str());
+        match result.members() {
             Some(elements) => Ok(elements),
-            None if seen == Value::Null || seen.text().is_some_and(is_elsewhere) => Ok(Vec::new()),
-            None => Err(drain.doubt()),
+            None if result == ModelValue::Null || result.text().is_some_and(is_exhausted) => {
+                Ok(Vec::new())
+            }
+            None => Err(drain.bad_value_reason()),
         }
     }
 
     /// Returns the enqueues and dequeues of each element in turn.
-    pub(super) fn by_element(&self) -> impl Iterator<Item = (&[Move], &[Move])> {
-        let (mut ins, mut outs) = (&self.ins[..], &self.outs[..]);
+    pub(super) fn by_element(&self) -> impl Iterator<Item = (&[ElementMove], &[ElementMove])> {
+        let (mut enqueues, mut dequeues) = (&self.enqueues[..], &self.dequeues[..]);
         let elements = 0..self.elements.len() as u32;
-        elements.map(move |element| (split_off(&mut ins, element), split_off(&mut outs, element)))
+        elements.map(move |element| {
+            (split_off_element(&mut enqueues, element), split_off_element(&mut dequeues, element))
+        })
     }
 }
 
 /// Splits the leading moves of `element` off `moves` and returns them.
-fn split_off<'a>(moves: &mut &'a [Move], element: u32) -> &'a [Move] {
+fn split_off_element<'a>(moves: &mut &'a [ElementMove], element: u32) -> &'a [ElementMove] {
     let (own, rest) = moves.split_at(moves.iter().take_while(|one| one.element == element).count());
     *moves = rest;
     own

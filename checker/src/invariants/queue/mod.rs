@@ -19,114 +19,125 @@
 //! the remaining elements, or when a poll times out. Only a drain must be complete. The `queue`
 //! model is stricter.
 
+mod explain;
 mod flow;
 mod order;
-mod told;
 
-use self::flow::{Flow, Move};
-use super::object::{Act, Object};
-use super::{Rule, Ruling};
-use crate::model::Value;
+use self::flow::{ElementMove, QueueFlow};
+use super::object::{ObjectHistory, TimedOperation};
+use super::{InvariantResult, InvariantRule};
+use crate::model::ModelValue;
 use crate::sorting::LightSort as _;
 
 const FUNCTIONS: &[&str] = &["enqueue", "dequeue", "drain"];
 
-pub(super) static UNORDERED: Rule = Rule {
+pub(super) static UNORDERED: InvariantRule = InvariantRule {
     functions: FUNCTIONS,
-    judge: |object, _| judge(object, Kind::Unordered),
-    observes,
-    kept: "returned no element more often than it was enqueued, and no drain missed an element",
-    unseen: "no element was dequeued",
-    repeated: None,
+    check: |object, _| check_queue(object, QueueGuarantee::Unordered),
+    is_observation: is_drain_or_nonempty_dequeue,
+    valid_message: "returned no element more often than it was enqueued, and no drain missed an element",
+    vacuous_message: "no element was dequeued",
+    count_duplicates: None,
 };
 
-pub(super) static TOTAL: Rule = Rule {
+pub(super) static TOTAL: InvariantRule = InvariantRule {
     functions: FUNCTIONS,
-    judge: |object, _| judge(object, Kind::Total),
-    observes,
-    kept: "lost no element, and returned only elements that had been enqueued",
-    unseen: "no element was dequeued",
-    repeated: Some(repeated),
+    check: |object, _| check_queue(object, QueueGuarantee::Total),
+    is_observation: is_drain_or_nonempty_dequeue,
+    valid_message: "lost no element, and returned only elements that had been enqueued",
+    vacuous_message: "no element was dequeued",
+    count_duplicates: Some(count_duplicates),
 };
 
-pub(super) static ORDERED: Rule = Rule {
+pub(super) static ORDERED: InvariantRule = InvariantRule {
     functions: FUNCTIONS,
-    judge: |object, _| judge(object, Kind::Ordered),
-    observes,
-    kept: "returned each element once and in FIFO order, and no drain missed an element",
-    unseen: "no element was dequeued",
-    repeated: None,
+    check: |object, _| check_queue(object, QueueGuarantee::Ordered),
+    is_observation: is_drain_or_nonempty_dequeue,
+    valid_message: "returned each element once and in FIFO order, and no drain missed an element",
+    vacuous_message: "no element was dequeued",
+    count_duplicates: None,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum QueueGuarantee {
     Unordered,
     Ordered,
     Total,
 }
 
-fn observes(act: &Act<'_>) -> bool {
-    act.is_ok() && (act.f == "drain" || act.f == "dequeue" && act.seen() != Value::Null)
+fn is_drain_or_nonempty_dequeue(op: &TimedOperation<'_>) -> bool {
+    op.is_ok() && (op.f == "drain" || op.f == "dequeue" && op.result() != ModelValue::Null)
 }
 
-fn judge(object: &Object<'_>, kind: Kind) -> Ruling {
-    let flow = Flow::of(object)?;
-    if let Some((ins, outs)) = first_excess(&flow, kind) {
-        return Ok(Some(told::too_often(object, &flow, ins, outs)));
+fn check_queue(object: &ObjectHistory<'_>, guarantee: QueueGuarantee) -> InvariantResult {
+    let flow = QueueFlow::from_object(object)?;
+    if let Some((enqueues, dequeues)) = first_excess_dequeue(&flow, guarantee) {
+        return Ok(Some(explain::excess_dequeue_violation(object, &flow, enqueues, dequeues)));
     }
-    if kind == Kind::Ordered
-        && let Some((element, faster)) = order::overtaken(&flow)
+    if guarantee == QueueGuarantee::Ordered
+        && let Some((element, overtaker)) = order::find_fifo_violation(&flow)
     {
-        return Ok(Some(told::overtaken(object, &flow, element, faster)));
+        return Ok(Some(explain::fifo_violation(object, &flow, element, overtaker)));
     }
-    let due_until_ns = match (&flow.last_drain, kind, flow.last_look) {
-        (Some(drain), ..) => drain.began_ns,
-        (None, Kind::Total, Some(look)) if flow.outs.is_empty() => look.began_ns,
-        (None, Kind::Total, Some(_)) => i64::MAX,
+    let due_until_ns = match (&flow.last_drain, guarantee, flow.last_dequeue) {
+        (Some(drain), ..) => drain.start_ns,
+        (None, QueueGuarantee::Total, Some(dequeue)) if flow.dequeues.is_empty() => {
+            dequeue.start_ns
+        }
+        (None, QueueGuarantee::Total, Some(_)) => i64::MAX,
         _ => return Ok(None),
     };
-    let missing = |(ins, outs)| missing(ins, outs, due_until_ns);
-    let mut missing: Vec<Move> = flow.by_element().flat_map(missing).collect();
-    if flow.hides_all || missing.len() <= flow.hidden {
+    let missing = |(enqueues, dequeues)| unmatched_enqueues(enqueues, dequeues, due_until_ns);
+    let mut missing: Vec<ElementMove> = flow.by_element().flat_map(missing).collect();
+    if flow.has_unknown_drain || missing.len() <= flow.n_unknown_dequeues {
         return Ok(None);
     }
-    if let Some(line) = flow.silent_line {
+    if let Some(line) = flow.unlisted_drain_line {
         return Err(format!(
             "`drain` on line {line} does not list the elements that it removed, so it is unknown \
              whether {} elements that no other operation returned were drained or lost",
             missing.len()
         ));
     }
-    missing.light_sort_by_key(|enqueue| (enqueue.ended_ns, enqueue.place));
-    Ok(Some(told::lost(object, &flow, &missing)))
+    missing.light_sort_by_key(|enqueue| (enqueue.end_ns, enqueue.index));
+    Ok(Some(explain::lost_element_violation(object, &flow, &missing)))
 }
 
 /// Finds the first element to be dequeued more often than it was enqueued. Returns its enqueues
 /// invoked by then, and its dequeues up to the excess one.
-fn first_excess(flow: &Flow, kind: Kind) -> Option<(&[Move], &[Move])> {
-    let excess = |(ins, outs): (&'_ [Move], &'_ [Move])| {
-        let checked = if kind == Kind::Total { outs.len().min(1) } else { outs.len() };
-        (0..checked)
-            .find(|&nth| ins.get(nth).is_none_or(|enqueue| enqueue.began_ns > outs[nth].ended_ns))
+fn first_excess_dequeue(
+    flow: &QueueFlow,
+    guarantee: QueueGuarantee,
+) -> Option<(&[ElementMove], &[ElementMove])> {
+    let excess = |(enqueues, dequeues): (&'_ [ElementMove], &'_ [ElementMove])| {
+        let checked =
+            if guarantee == QueueGuarantee::Total { dequeues.len().min(1) } else { dequeues.len() };
+        (0..checked).find(|&nth| {
+            enqueues.get(nth).is_none_or(|enqueue| enqueue.start_ns > dequeues[nth].end_ns)
+        })
     };
-    let found = flow
-        .by_element()
-        .filter_map(|(ins, outs)| excess((ins, outs)).map(|nth| (&ins[..nth], &outs[..=nth])));
-    found.min_by_key(|(_, outs)| outs.last().map(|last| (last.ended_ns, last.place)))
+    let found = flow.by_element().filter_map(|(enqueues, dequeues)| {
+        excess((enqueues, dequeues)).map(|nth| (&enqueues[..nth], &dequeues[..=nth]))
+    });
+    found.min_by_key(|(_, dequeues)| dequeues.last().map(|last| (last.end_ns, last.index)))
 }
 
 /// Returns the fewest enqueues of one element that completed before `due_until_ns` and match no
 /// dequeue. Later enqueues can match fewer dequeues, so they are matched first.
-fn missing(ins: &[Move], outs: &[Move], due_until_ns: i64) -> Vec<Move> {
-    let mut outs = outs.iter().rev().peekable();
-    let due = ins.iter().rev().filter(|enqueue| enqueue.ended_ns < due_until_ns);
-    due.filter(|enqueue| outs.next_if(|out| out.ended_ns >= enqueue.began_ns).is_none())
+fn unmatched_enqueues(
+    enqueues: &[ElementMove],
+    dequeues: &[ElementMove],
+    due_until_ns: i64,
+) -> Vec<ElementMove> {
+    let mut dequeues = dequeues.iter().rev().peekable();
+    let due = enqueues.iter().rev().filter(|enqueue| enqueue.end_ns < due_until_ns);
+    due.filter(|enqueue| dequeues.next_if(|out| out.end_ns >= enqueue.start_ns).is_none())
         .copied()
         .collect()
 }
 
 /// Counts the elements that were dequeued more often than they were enqueued.
-fn repeated(object: &Object<'_>) -> usize {
-    let flow = Flow::of(object).unwrap_or_default();
-    flow.by_element().filter(|(ins, outs)| outs.len() > ins.len()).count()
+fn count_duplicates(object: &ObjectHistory<'_>) -> usize {
+    let flow = QueueFlow::from_object(object).unwrap_or_default();
+    flow.by_element().filter(|(enqueues, dequeues)| dequeues.len() > enqueues.len()).count()
 }

@@ -7,7 +7,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 
-use super::verdict;
+use super::object_verdict;
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
 use crate::history::testing::rounds;
@@ -16,10 +16,10 @@ use crate::verdict::Verdict;
 
 /// An offset and a message. Operations run sequentially on one key, and each message is the index
 /// of the operation that sent it.
-type Record = (u64, usize);
+type OracleRecord = (u64, usize);
 
 #[derive(Debug, Clone)]
-enum Op {
+enum OracleLogOp {
     Send {
         offset: u64,
         outcome: &'static str,
@@ -27,43 +27,43 @@ enum Op {
     Assign {
         from_beginning: bool,
     },
-    Poll(Vec<Record>),
+    Poll(Vec<OracleRecord>),
     /// A poll in an aborted transaction, with its result if that was recorded.
-    AbortedPoll(Option<Vec<Record>>),
+    AbortedPoll(Option<Vec<OracleRecord>>),
 }
 
 /// Generates the operations of two clients on a correct log, each with its client index.
-fn healthy(chance: &mut ChaCha8Rng) -> Vec<(usize, Op)> {
-    let (mut ops, mut log) = (Vec::new(), Vec::<Record>::new());
+fn generate_healthy(rng: &mut ChaCha8Rng) -> Vec<(usize, OracleLogOp)> {
+    let (mut ops, mut log) = (Vec::new(), Vec::<OracleRecord>::new());
     let (mut positions, mut consumed) = ([None; 2], 0);
-    let length = chance.random_range(6..20);
+    let length = rng.random_range(6..20);
     for index in 0..length {
-        let client = chance.random_range(0..2);
-        let sends = chance.random_ratio(if index < length / 2 { 6 } else { 1 }, 10);
+        let client = rng.random_range(0..2);
+        let sends = rng.random_ratio(if index < length / 2 { 6 } else { 1 }, 10);
         let op = match positions[client] {
             _ if sends => {
-                let offset = log.last().map_or(0, |last| last.0 + 1) + chance.random_range(0..2);
-                let outcome = if chance.random_ratio(1, 8) { "fail" } else { "ok" };
+                let offset = log.last().map_or(0, |last| last.0 + 1) + rng.random_range(0..2);
+                let outcome = if rng.random_ratio(1, 8) { "fail" } else { "ok" };
                 log.extend((outcome == "ok").then_some((offset, index)));
-                Op::Send { offset, outcome }
+                OracleLogOp::Send { offset, outcome }
             }
-            Some(position) if chance.random_ratio(5, 6) => {
-                let end = log.len().min(position + chance.random_range(1..4));
-                let (records, kind) = (log[position..end].to_vec(), chance.random_range(0..8));
-                if kind > 1 || chance.random_ratio(1, 2) {
+            Some(position) if rng.random_ratio(5, 6) => {
+                let end = log.len().min(position + rng.random_range(1..4));
+                let (records, kind) = (log[position..end].to_vec(), rng.random_range(0..8));
+                if kind > 1 || rng.random_ratio(1, 2) {
                     positions[client] = Some(end);
                     consumed = consumed.max(end);
                 }
                 match kind {
-                    0 => Op::AbortedPoll(None),
-                    1 => Op::AbortedPoll(Some(records)),
-                    _ => Op::Poll(records),
+                    0 => OracleLogOp::AbortedPoll(None),
+                    1 => OracleLogOp::AbortedPoll(Some(records)),
+                    _ => OracleLogOp::Poll(records),
                 }
             }
             _ => {
-                let from_beginning = chance.random_ratio(1, 2);
+                let from_beginning = rng.random_ratio(1, 2);
                 positions[client] = Some(if from_beginning { 0 } else { consumed });
-                Op::Assign { from_beginning }
+                OracleLogOp::Assign { from_beginning }
             }
         };
         ops.push((client, op));
@@ -71,55 +71,57 @@ fn healthy(chance: &mut ChaCha8Rng) -> Vec<(usize, Op)> {
     ops
 }
 
-fn damage(ops: &mut [(usize, Op)], chance: &mut ChaCha8Rng) {
-    let index = chance.random_range(0..ops.len());
-    let is_lost_everywhere = chance.random_ratio(2, 3);
+fn corrupt_one_op(ops: &mut [(usize, OracleLogOp)], rng: &mut ChaCha8Rng) {
+    let index = rng.random_range(0..ops.len());
+    let is_lost_everywhere = rng.random_ratio(2, 3);
     match &mut ops[index].1 {
-        Op::Send { .. } if is_lost_everywhere => {
+        OracleLogOp::Send { .. } if is_lost_everywhere => {
             for (_, op) in ops {
-                if let Op::Poll(records) | Op::AbortedPoll(Some(records)) = op {
+                if let OracleLogOp::Poll(records) | OracleLogOp::AbortedPoll(Some(records)) = op {
                     records.retain(|record| record.1 != index);
                 }
             }
         }
-        Op::Send { offset, .. } if chance.random_ratio(2, 3) => *offset = chance.random_range(0..9),
-        Op::Send { outcome, .. } => *outcome = "fail",
-        Op::Assign { from_beginning } => *from_beginning = true,
-        Op::Poll(records) if !records.is_empty() => match chance.random_range(0..3) {
+        OracleLogOp::Send { offset, .. } if rng.random_ratio(2, 3) => {
+            *offset = rng.random_range(0..9)
+        }
+        OracleLogOp::Send { outcome, .. } => *outcome = "fail",
+        OracleLogOp::Assign { from_beginning } => *from_beginning = true,
+        OracleLogOp::Poll(records) if !records.is_empty() => match rng.random_range(0..3) {
             0 => records.push(records[0]),
-            _ => drop(records.remove(chance.random_range(0..records.len()))),
+            _ => drop(records.remove(rng.random_range(0..records.len()))),
         },
-        Op::Poll(_) => {}
-        op @ Op::AbortedPoll(_) => *op = Op::AbortedPoll(Some(Vec::new())),
+        OracleLogOp::Poll(_) => {}
+        op @ OracleLogOp::AbortedPoll(_) => *op = OracleLogOp::AbortedPoll(Some(Vec::new())),
     }
 }
 
-fn history(lines: &[Value]) -> History {
+fn history_from_lines(lines: &[Value]) -> History {
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
     read(text.as_bytes(), &ReadOptions::default()).unwrap().history
 }
 
-fn lines(ops: &[(usize, Op)]) -> Vec<Value> {
+fn to_json_lines(ops: &[(usize, OracleLogOp)]) -> Vec<Value> {
     let mut lines = Vec::new();
     for (index, (client, op)) in ops.iter().enumerate() {
         let poll = json!([["poll"]]);
-        let (f, asked, outcome, seen) = match op {
-            Op::Send { offset, outcome } => {
+        let (f, argument, outcome, seen) = match op {
+            OracleLogOp::Send { offset, outcome } => {
                 let seen = json!([["send", "k", [offset, index]]]);
                 ("send", json!([["send", "k", index]]), *outcome, seen)
             }
-            Op::Assign { .. } => ("assign", json!(["k"]), "ok", json!(["k"])),
-            Op::Poll(records) => ("poll", poll, "ok", json!([["poll", {"k": records}]])),
-            Op::AbortedPoll(None) => ("txn", poll.clone(), "fail", poll),
-            Op::AbortedPoll(Some(records)) => {
+            OracleLogOp::Assign { .. } => ("assign", json!(["k"]), "ok", json!(["k"])),
+            OracleLogOp::Poll(records) => ("poll", poll, "ok", json!([["poll", {"k": records}]])),
+            OracleLogOp::AbortedPoll(None) => ("txn", poll.clone(), "fail", poll),
+            OracleLogOp::AbortedPoll(Some(records)) => {
                 ("txn", poll, "fail", json!([["poll", {"k": records}]]))
             }
         };
-        for (kind, value) in [("invoke", asked), (outcome, seen)] {
+        for (kind, value) in [("invoke", argument), (outcome, seen)] {
             let time = lines.len();
             let mut line =
                 json!({"time": time, "type": kind, "process": client, "f": f, "value": value});
-            if matches!(op, Op::Assign { from_beginning: true }) {
+            if matches!(op, OracleLogOp::Assign { from_beginning: true }) {
                 line["seek_to_beginning"] = json!(true);
             }
             lines.push(line);
@@ -130,10 +132,10 @@ fn lines(ops: &[(usize, Op)]) -> Vec<Value> {
 
 /// Returns the log that the acknowledged sends define, or `None` if two share an offset or a
 /// producer's offsets do not increase.
-fn agreed_log(ops: &[(usize, Op)]) -> Option<Vec<Record>> {
+fn acknowledged_log(ops: &[(usize, OracleLogOp)]) -> Option<Vec<OracleRecord>> {
     let (mut log, mut last) = (BTreeMap::new(), [None; 2]);
     for (index, (client, op)) in ops.iter().enumerate() {
-        if let Op::Send { offset, outcome: "ok" } = *op {
+        if let OracleLogOp::Send { offset, outcome: "ok" } = *op {
             let is_in_order = last[*client].replace(offset) < Some(offset);
             (is_in_order && log.insert(offset, index).is_none()).then_some(())?;
         }
@@ -142,21 +144,21 @@ fn agreed_log(ops: &[(usize, Op)]) -> Option<Vec<Record>> {
 }
 
 /// Returns whether some sequence of positions in `log` explains all polls of `consumer`.
-fn has_positions(ops: &[(usize, Op)], consumer: usize, log: &[Record]) -> bool {
+fn can_explain_polls(ops: &[(usize, OracleLogOp)], consumer: usize, log: &[OracleRecord]) -> bool {
     let mut positions = BTreeSet::new();
     for (index, (_, op)) in ops.iter().enumerate().filter(|(_, op)| op.0 == consumer) {
         match op {
-            Op::Send { .. } => {}
-            Op::Assign { from_beginning: true } => positions = BTreeSet::from([0]),
-            Op::Assign { from_beginning: false } => positions = (0..=log.len()).collect(),
-            Op::Poll(records) => {
+            OracleLogOp::Send { .. } => {}
+            OracleLogOp::Assign { from_beginning: true } => positions = BTreeSet::from([0]),
+            OracleLogOp::Assign { from_beginning: false } => positions = (0..=log.len()).collect(),
+            OracleLogOp::Poll(records) => {
                 let fitting = positions.iter().filter(|&&at| log[at..].starts_with(records));
                 positions = fitting.map(|at| at + records.len()).collect();
                 if positions.is_empty() {
                     return false;
                 }
             }
-            Op::AbortedPoll(records) => {
+            OracleLogOp::AbortedPoll(records) => {
                 for (at, record) in log.iter().enumerate() {
                     let is_read =
                         records.as_ref().map_or(record.1 < index, |it| it.contains(record));
@@ -171,29 +173,30 @@ fn has_positions(ops: &[(usize, Op)], consumer: usize, log: &[Record]) -> bool {
 }
 
 /// Returns the verdict that follows from an acknowledged record that no consumer polled.
-fn of_unpolled(ops: &[(usize, Op)], (offset, sent): Record) -> Verdict {
+fn unpolled_verdict(ops: &[(usize, OracleLogOp)], (offset, sent): OracleRecord) -> Verdict {
     let polled = ops.iter().enumerate().flat_map(|(index, (_, op))| match op {
-        Op::Poll(records) => records.iter().map(|record| (record.0, index)).collect(),
+        OracleLogOp::Poll(records) => records.iter().map(|record| (record.0, index)).collect(),
         _ => Vec::new(),
     });
-    let is_unknown = |op: &Op| matches!(op, Op::AbortedPoll(None));
+    let is_unknown = |op: &OracleLogOp| matches!(op, OracleLogOp::AbortedPoll(None));
     if let Some((_, passed)) = polled.clone().filter(|it| it.0 > offset).min()
         && polled.clone().any(|it| it.0 < offset)
         && !(sent..passed).any(|index| is_unknown(&ops[index].1))
     {
         return Verdict::Invalid;
     }
-    let last_send = ops.iter().rposition(|op| matches!(op.1, Op::Send { outcome: "ok", .. }));
-    let of_read = |assign: usize| {
+    let last_send =
+        ops.iter().rposition(|op| matches!(op.1, OracleLogOp::Send { outcome: "ok", .. }));
+    let verdict_after_seek = |assign: usize| {
         let own = ops[assign + 1..].iter().filter(|op| op.0 == ops[assign].0).map(|op| &op.1);
         let (mut has_polled, mut is_complete, mut is_finished) = (false, true, false);
-        for op in own.take_while(|op| !matches!(op, Op::Assign { .. })) {
+        for op in own.take_while(|op| !matches!(op, OracleLogOp::Assign { .. })) {
             match op {
-                Op::Poll(records) => {
+                OracleLogOp::Poll(records) => {
                     (has_polled, is_finished) = (true, is_complete && records.is_empty())
                 }
-                Op::AbortedPoll(None) => (has_polled, is_complete) = (true, false),
-                Op::AbortedPoll(Some(records)) => is_finished &= records.is_empty(),
+                OracleLogOp::AbortedPoll(None) => (has_polled, is_complete) = (true, false),
+                OracleLogOp::AbortedPoll(Some(records)) => is_finished &= records.is_empty(),
                 _ => {}
             }
         }
@@ -204,34 +207,40 @@ fn of_unpolled(ops: &[(usize, Op)], (offset, sent): Record) -> Verdict {
             _ => Verdict::Valid,
         }
     };
-    let is_seek = |index: &usize| matches!(ops[*index].1, Op::Assign { from_beginning: true });
-    Verdict::merge((sent..ops.len()).filter(is_seek).map(of_read))
+    let is_seek =
+        |index: &usize| matches!(ops[*index].1, OracleLogOp::Assign { from_beginning: true });
+    Verdict::merge((sent..ops.len()).filter(is_seek).map(verdict_after_seek))
 }
 
-fn oracle(ops: &[(usize, Op)]) -> Verdict {
-    let explains = |log: &Vec<Record>| (0..2).all(|consumer| has_positions(ops, consumer, log));
-    let Some(log) = agreed_log(ops).filter(explains) else { return Verdict::Invalid };
-    let is_polled = |record: &Record| {
+fn oracle_verdict(ops: &[(usize, OracleLogOp)]) -> Verdict {
+    let explains =
+        |log: &Vec<OracleRecord>| (0..2).all(|consumer| can_explain_polls(ops, consumer, log));
+    let Some(log) = acknowledged_log(ops).filter(explains) else { return Verdict::Invalid };
+    let is_polled = |record: &OracleRecord| {
         ops.iter().any(|(_, op)| {
-            matches!(op, Op::Poll(records) | Op::AbortedPoll(Some(records)) if records.contains(record))
+            matches!(op, OracleLogOp::Poll(records) | OracleLogOp::AbortedPoll(Some(records)) if records.contains(record))
         })
     };
-    Verdict::merge(log.into_iter().filter(|it| !is_polled(it)).map(|it| of_unpolled(ops, it)))
+    Verdict::merge(log.into_iter().filter(|it| !is_polled(it)).map(|it| unpolled_verdict(ops, it)))
 }
 
 #[test]
-fn agrees_with_the_oracle_and_accuses_no_healthy_log() {
-    let mut chance = ChaCha8Rng::seed_from_u64(49);
+fn agrees_with_the_oracle_and_rejects_no_healthy_log() {
+    let mut rng = ChaCha8Rng::seed_from_u64(49);
     let mut count: BTreeMap<String, usize> = BTreeMap::new();
     for round in 0..rounds(3_000) {
-        let mut ops = healthy(&mut chance);
+        let mut ops = generate_healthy(&mut rng);
         if round % 4 == 0 {
-            assert_ne!(oracle(&ops), Verdict::Invalid, "{ops:?}");
+            assert_ne!(oracle_verdict(&ops), Verdict::Invalid, "{ops:?}");
         } else {
-            damage(&mut ops, &mut chance);
+            corrupt_one_op(&mut ops, &mut rng);
         }
-        let expected = oracle(&ops);
-        assert_eq!(verdict(&history(&lines(&ops)), ModelChoice::Log), expected, "{ops:?}");
+        let expected = oracle_verdict(&ops);
+        assert_eq!(
+            object_verdict(&history_from_lines(&to_json_lines(&ops)), ModelChoice::Log),
+            expected,
+            "{ops:?}"
+        );
         *count.entry(expected.to_string()).or_default() += 1;
     }
     assert!(count.len() == 3 && count.values().all(|&count| count > rounds(30)), "{count:?}");
@@ -250,11 +259,11 @@ fn has_commit_order(reads: &[Vec<usize>], committed: &[usize]) -> bool {
 
 #[test]
 fn transactions_are_valid_exactly_if_they_have_a_commit_order() {
-    let mut chance = ChaCha8Rng::seed_from_u64(50);
+    let mut rng = ChaCha8Rng::seed_from_u64(50);
     let mut count = [0; 2];
     for _ in 0..rounds(800) {
-        let size = chance.random_range(2..7);
-        let mut read_by_one = |_| (0..size).filter(|_| chance.random_ratio(1, 4)).collect();
+        let size = rng.random_range(2..7);
+        let mut read_by_one = |_| (0..size).filter(|_| rng.random_ratio(1, 4)).collect();
         let reads: Vec<Vec<usize>> = (0..size).map(&mut read_by_one).collect();
         // All transactions are concurrent, and each sends 7 to its own key.
         let line = |process: usize, time: u64, kind: &str, value: Value| json!({"time": time, "type": kind, "process": process, "f": "txn", "value": value});
@@ -264,12 +273,13 @@ fn transactions_are_valid_exactly_if_they_have_a_commit_order() {
                 reads[own].iter().map(|key| (key.to_string(), json!([[0, 7]]))).collect();
             line(own, 1, "ok", json!([["send", own, [0, 7]], ["poll", polled]]))
         };
-        let history =
-            history(&(0..size).map(invoke).chain((0..size).map(complete)).collect::<Vec<_>>());
-        assert_eq!(ModelChoice::guessed(&history), ModelChoice::Log);
+        let history = history_from_lines(
+            &(0..size).map(invoke).chain((0..size).map(complete)).collect::<Vec<_>>(),
+        );
+        assert_eq!(ModelChoice::infer(&history), ModelChoice::Log);
         let holds = has_commit_order(&reads, &[]);
         let expected = if holds { Verdict::Valid } else { Verdict::Invalid };
-        assert_eq!(verdict(&history, ModelChoice::Log), expected, "{reads:?}");
+        assert_eq!(object_verdict(&history, ModelChoice::Log), expected, "{reads:?}");
         count[usize::from(holds)] += 1;
     }
     assert!(count.iter().all(|&count| count > rounds(150)), "{count:?}");

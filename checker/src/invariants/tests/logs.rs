@@ -1,17 +1,17 @@
 //! Tests the checker of Kafka-style logs with one case per anomaly.
 
+use crate::check::{AvailableTraces, check_history};
 use crate::formats::{ReadOptions, read};
-use crate::judge::{Traces, judge};
 use crate::model::ModelChoice;
 use crate::verdict::Verdict;
 
 /// Checks sequential operations `(process, f, argument, type, result)`. Returns the verdict and the
 /// first line of evidence.
-fn judged(operations: &[(u64, &str, &str, &str, &str)]) -> (Verdict, String) {
+fn check_log(operations: &[(u64, &str, &str, &str, &str)]) -> (Verdict, String) {
     let mut lines = String::new();
-    for (place, (process, f, asked, kind, seen)) in (0_u64..).zip(operations) {
-        for (offset, kind, value) in [(0, "invoke", asked), (1, *kind, seen)] {
-            let time = 2 * place + offset;
+    for (index, (process, f, argument, kind, seen)) in (0_u64..).zip(operations) {
+        for (offset, kind, value) in [(0, "invoke", argument), (1, *kind, seen)] {
+            let time = 2 * index + offset;
             lines += &format!(
                 r#"{{"time":{time},"type":"{kind}","process":{process},"f":"{f}","value":{value}}}"#
             );
@@ -19,10 +19,10 @@ fn judged(operations: &[(u64, &str, &str, &str, &str)]) -> (Verdict, String) {
         }
     }
     let history = read(lines.as_bytes(), &ReadOptions::default()).unwrap().history;
-    assert_eq!(ModelChoice::guessed(&history), ModelChoice::Log);
-    let judgement = judge(&history, Traces::Missing);
-    let evidence = judgement.decisive().and_then(|finding| finding.evidence.first().cloned());
-    (judgement.verdict, evidence.unwrap_or_default())
+    assert_eq!(ModelChoice::infer(&history), ModelChoice::Log);
+    let result = check_history(&history, AvailableTraces::Missing);
+    let evidence = result.decisive_finding().and_then(|finding| finding.evidence.first().cloned());
+    (result.verdict, evidence.unwrap_or_default())
 }
 
 const SENT: [(u64, &str, &str, &str, &str); 3] = [
@@ -31,7 +31,7 @@ const SENT: [(u64, &str, &str, &str, &str); 3] = [
     (0, "send", r#"[["send",0,12]]"#, "ok", r#"[["send",0,[2,12]]]"#),
 ];
 
-fn polls(
+fn assign_and_poll(
     process: u64,
     seen: &[&'static str],
 ) -> Vec<(u64, &'static str, &'static str, &'static str, &'static str)> {
@@ -41,13 +41,19 @@ fn polls(
 
 #[test]
 fn a_log_in_order_is_valid() {
-    let all = polls(1, &[r#"[["poll",{"0":[[0,10],[1,11]]}]]"#, r#"[["poll",{"0":[[2,12]]}]]"#]);
-    assert_eq!(judged(&[&SENT[..], &all].concat()).0, Verdict::Valid);
+    let all = assign_and_poll(
+        1,
+        &[r#"[["poll",{"0":[[0,10],[1,11]]}]]"#, r#"[["poll",{"0":[[2,12]]}]]"#],
+    );
+    assert_eq!(check_log(&[&SENT[..], &all].concat()).0, Verdict::Valid);
     // A client that reassigns its keys may restart from an earlier offset.
-    let again = polls(1, &[r#"[["poll",{"0":[[0,10]]}]]"#]);
-    assert_eq!(judged(&[&SENT[..], &all, &again].concat()).0, Verdict::Valid);
+    let again = assign_and_poll(1, &[r#"[["poll",{"0":[[0,10]]}]]"#]);
+    assert_eq!(check_log(&[&SENT[..], &all, &again].concat()).0, Verdict::Valid);
     // No poll returned a message.
-    assert_eq!(judged(&[&SENT[..], &polls(1, &[r#"[["poll",{}]]"#])].concat()).0, Verdict::Vacuous);
+    assert_eq!(
+        check_log(&[&SENT[..], &assign_and_poll(1, &[r#"[["poll",{}]]"#])].concat()).0,
+        Verdict::Vacuous
+    );
 }
 
 #[test]
@@ -68,30 +74,30 @@ fn each_kind_of_fault_is_found() {
             "skipping message 11 at offset 1",
         ),
     ] {
-        let (verdict, sentence) = judged(&[&SENT[..], &polls(1, seen)].concat());
+        let (verdict, sentence) = check_log(&[&SENT[..], &assign_and_poll(1, seen)].concat());
         assert_eq!(verdict, Verdict::Invalid, "{seen:?}");
         assert!(sentence.contains(expected), "{sentence}");
     }
     let failed = [(0, "send", r#"[["send",0,10]]"#, "fail", r#"[["send",0,10]]"#)];
     let (verdict, sentence) =
-        judged(&[&failed[..], &polls(1, &[r#"[["poll",{"0":[[0,10]]}]]"#])].concat());
+        check_log(&[&failed[..], &assign_and_poll(1, &[r#"[["poll",{"0":[[0,10]]}]]"#])].concat());
     assert_eq!(verdict, Verdict::Invalid);
     assert!(sentence.contains("the send of that message had failed (G1a)"), "{sentence}");
 }
 
 /// Checks EDN operations `(process, f, argument, outcome, result, extra fields)` and returns the
 /// verdict with its message.
-fn sentence(operations: &[(u64, &str, &str, &str, &str, &str)]) -> String {
+fn verdict_message(operations: &[(u64, &str, &str, &str, &str, &str)]) -> String {
     let mut edn = String::new();
-    for (process, f, asked, outcome, seen, more) in operations {
-        for (kind, value) in [("invoke", asked), (outcome, seen)] {
+    for (process, f, argument, outcome, seen, more) in operations {
+        for (kind, value) in [("invoke", argument), (outcome, seen)] {
             edn +=
                 &format!("{{:type :{kind}, :process {process}, :f :{f}, :value {value} {more}}}\n");
         }
     }
     let history = read(edn.as_bytes(), &ReadOptions::default()).unwrap().history;
-    let judgement = judge(&history, Traces::Missing);
-    format!("{}: {}", judgement.verdict, judgement.decisive().unwrap().message)
+    let result = check_history(&history, AvailableTraces::Missing);
+    format!("{}: {}", result.verdict, result.decisive_finding().unwrap().message)
 }
 
 #[test]
@@ -107,15 +113,15 @@ fn unpolled_messages_are_counted_until_a_final_read_misses_them() {
         poll("[[:poll {4 [[0 31]]}]]"),
         poll("[[:poll {}]]"),
     ];
-    insta::assert_snapshot!(sentence(&all[..5]), @"valid: the log delivered each polled message once, in offset order; 1 acknowledged message was never polled");
-    insta::assert_snapshot!(sentence(&all[..7]), @"unknown: the log could not be checked: the history has 1 acknowledged message that no consumer polled, and the consumer that started from the beginning on line 11 did not reach message 32 in 4; to distinguish lost messages from delayed ones, keep polling until a poll returns no messages");
-    assert_eq!(sentence(&all), "invalid: the log lost a message");
+    insta::assert_snapshot!(verdict_message(&all[..5]), @"valid: the log delivered each polled message once, in offset order; 1 acknowledged message was never polled");
+    insta::assert_snapshot!(verdict_message(&all[..7]), @"unknown: the log could not be checked: the history has 1 acknowledged message that no consumer polled, and the consumer that started from the beginning on line 11 did not reach message 32 in 4; to distinguish lost messages from delayed ones, keep polling until a poll returns no messages");
+    assert_eq!(verdict_message(&all), "invalid: the log lost a message");
 }
 
 #[test]
 fn an_aborted_poll_excuses_only_the_messages_that_it_showed() {
     let with_aborted = |f, aborted| {
-        sentence(&[
+        verdict_message(&[
             (0, "send", "[[:send 4 30]]", "ok", "[[:send 4 [0 30]]]", ""),
             (0, "send", "[[:send 4 31]]", "ok", "[[:send 4 [1 31]]]", ""),
             (0, "send", "[[:send 4 32]]", "ok", "[[:send 4 [2 32]]]", ""),
@@ -137,8 +143,8 @@ fn an_aborted_poll_excuses_only_the_messages_that_it_showed() {
 #[test]
 fn a_value_that_is_sent_twice_may_have_two_offsets() {
     let again = [(0, "send", r#"[["send",0,10]]"#, "ok", r#"[["send",0,[1,10]]]"#)];
-    let both = polls(1, &[r#"[["poll",{"0":[[0,10],[1,10]]}]]"#]);
-    assert_eq!(judged(&[&SENT[..1], &again, &both].concat()).0, Verdict::Valid);
+    let both = assign_and_poll(1, &[r#"[["poll",{"0":[[0,10],[1,10]]}]]"#]);
+    assert_eq!(check_log(&[&SENT[..1], &again, &both].concat()).0, Verdict::Valid);
 }
 
 /// Two consumers poll keys that the store assigned to them, and neither receives the middle
@@ -147,10 +153,10 @@ fn a_value_that_is_sent_twice_may_have_two_offsets() {
 fn a_message_that_nobody_reads_between_others_is_lost() {
     let poll = |process, seen| (process, "poll", r#"[["poll"]]"#, "ok", seen);
     let others = [poll(1, r#"[["poll",{"0":[[0,10]]}]]"#), poll(2, r#"[["poll",{"0":[[2,12]]}]]"#)];
-    let (verdict, sentence) = judged(&[&SENT[..], &others].concat());
+    let (verdict, sentence) = check_log(&[&SENT[..], &others].concat());
     assert_eq!(verdict, Verdict::Invalid);
     assert!(sentence.contains("were both polled"), "{sentence}");
     // The newest message may still be delivered later.
     let first = [poll(1, r#"[["poll",{"0":[[0,10]]}]]"#), poll(2, r#"[["poll",{"0":[[1,11]]}]]"#)];
-    assert_eq!(judged(&[&SENT[..], &first].concat()).0, Verdict::Valid);
+    assert_eq!(check_log(&[&SENT[..], &first].concat()).0, Verdict::Valid);
 }

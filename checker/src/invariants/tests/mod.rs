@@ -1,7 +1,7 @@
 //! Tests the invariant checkers against known answers, against brute force and on large histories.
 
 mod banks;
-mod brute;
+mod brute_force;
 mod counters;
 mod final_reads;
 mod forks;
@@ -13,17 +13,17 @@ mod logs;
 mod named_models;
 mod owners;
 mod permits;
-mod queue_runs;
+mod queue_oracle;
 mod queues;
 mod records;
 mod sets;
 
+use crate::check::{AvailableTraces, CheckOptions, CheckResult, check_history_with};
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
 use crate::history::operation::Outcome;
-use crate::history::testing::{Written, of_written};
-use crate::judge::{Judgement, Judging, Traces, judge_with};
-use crate::linearizability::Witness;
+use crate::history::testing::{OperationSpec, history_from_specs};
+use crate::linearizability::LinearizabilityWitness;
 use crate::linearizability::general::{ModelResult, check_model};
 use crate::linearizability::{ObjectResult, Options};
 use crate::model::ModelChoice;
@@ -32,38 +32,38 @@ use crate::verdict::Verdict;
 /// Builds a history without keys from rows `f argument invoked returned observed`, with times in
 /// milliseconds. A dash as `returned` means an unknown outcome, and `fail` as `observed` a definite
 /// failure. Each row has its own process.
-fn history(rows: &str) -> History {
-    of_written(&written(rows))
+fn history_from_rows(rows: &str) -> History {
+    history_from_specs(&parse_rows(rows))
 }
 
-fn written(rows: &str) -> Vec<Written> {
+fn parse_rows(rows: &str) -> Vec<OperationSpec> {
     let rows = rows.lines().map(str::trim).filter(|row| !row.is_empty());
-    let of_row = |row: &str| {
-        let words: Vec<&str> = row.split_whitespace().collect();
-        let [f, argument, invoked, returned, seen] = words[..] else { panic!("{row}") };
-        let outcome = match (returned, seen) {
+    let parse_row = |row: &str| {
+        let columns: Vec<&str> = row.split_whitespace().collect();
+        let [f, argument, invoked, returned, observed] = columns[..] else { panic!("{row}") };
+        let outcome = match (returned, observed) {
             ("-", _) => Outcome::Unknown,
             (_, "fail") => Outcome::Fail,
             _ => Outcome::Ok,
         };
-        Written {
-            f: function(f),
+        OperationSpec {
+            f: static_function_name(f),
             key: None,
             argument: argument.to_owned(),
-            seen: (outcome == Outcome::Ok).then(|| seen.to_owned()),
-            invoked_ns: ms(invoked),
-            returned_ns: if returned == "-" { 0 } else { ms(returned) },
+            observed: (outcome == Outcome::Ok).then(|| observed.to_owned()),
+            invoked_ns: parse_ms_as_ns(invoked),
+            returned_ns: if returned == "-" { 0 } else { parse_ms_as_ns(returned) },
             outcome,
         }
     };
-    rows.map(of_row).collect()
+    rows.map(parse_row).collect()
 }
 
-fn ms(time: &str) -> u64 {
+fn parse_ms_as_ns(time: &str) -> u64 {
     time.parse::<u64>().unwrap() * 1_000_000
 }
 
-fn function(name: &str) -> &'static str {
+fn static_function_name(name: &str) -> &'static str {
     const FUNCTIONS: [&str; 11] = [
         "enqueue", "dequeue", "drain", "generate", "add", "read", "remove", "txn", "write",
         "transfer", "deposit",
@@ -71,41 +71,46 @@ fn function(name: &str) -> &'static str {
     FUNCTIONS.into_iter().find(|f| *f == name).unwrap()
 }
 
-fn judged(history: &History, model: ModelChoice) -> Judgement {
-    let judging = Judging { model: Some(model), options: Options::default() };
-    judge_with(history, Traces::Missing, &judging)
+fn check_with_model(history: &History, model: ModelChoice) -> CheckResult {
+    let check_options = CheckOptions { model: Some(model), options: Options::default() };
+    check_history_with(history, AvailableTraces::Missing, &check_options)
 }
 
 /// Checks `rows` and formats the verdict with the message and evidence of the decisive finding.
-fn said(model: ModelChoice, rows: &str) -> String {
-    let judgement = judged(&history(rows), model);
-    let finding = judgement.decisive().unwrap();
+fn describe_verdict(model: ModelChoice, rows: &str) -> String {
+    let result = check_with_model(&history_from_rows(rows), model);
+    let finding = result.decisive_finding().unwrap();
     let evidence: String = finding.evidence.iter().map(|line| format!("\n  {line}")).collect();
-    format!("{}: {}{evidence}", judgement.verdict, finding.message)
+    format!("{}: {}{evidence}", result.verdict, finding.message)
 }
 
 #[track_caller]
-fn check(model: ModelChoice, rows: &str, expected: Verdict) {
-    assert_eq!(judged(&history(rows), model).verdict, expected, "{}", said(model, rows));
+fn assert_verdict(model: ModelChoice, rows: &str, expected: Verdict) {
+    assert_eq!(
+        check_with_model(&history_from_rows(rows), model).verdict,
+        expected,
+        "{}",
+        describe_verdict(model, rows)
+    );
 }
 
 /// Returns the verdict on the history's only object, and asserts that any witness is itself an
 /// invalid history.
-fn verdict(history: &History, model: ModelChoice) -> Verdict {
+fn object_verdict(history: &History, model: ModelChoice) -> Verdict {
     let results = check_model(history, model, &Options::default());
     let [result] = &results[..] else {
         assert!(results.is_empty(), "{results:?}");
         return Verdict::Valid;
     };
-    let witness = Witness::of_model(history, model, result);
+    let witness = LinearizabilityWitness::from_model_result(history, model, result);
     assert_eq!(witness.is_some(), result.answer.verdict() == Verdict::Invalid);
     if let Some(witness) = witness {
-        stands_alone(&witness, model);
+        assert_witness_is_invalid(&witness, model);
     }
     result.answer.verdict()
 }
 
-fn stands_alone(witness: &Witness, model: ModelChoice) {
+fn assert_witness_is_invalid(witness: &LinearizabilityWitness, model: ModelChoice) {
     let lines = witness.history_lines();
     let alone = match model {
         // Only the reader of external files understands the seek flag.
@@ -124,50 +129,56 @@ fn stands_alone(witness: &Witness, model: ModelChoice) {
 
 #[test]
 fn every_key_is_an_object_of_its_own() {
-    let mut operations = written(
+    let mut operations = parse_rows(
         "generate null 0 1 7\ngenerate null 2 3 7\ngenerate null 4 5 8\ngenerate null 6 7 8",
     );
     for (operation, key) in operations.iter_mut().zip(["a", "b", "a", "b"]) {
         operation.key = Some(key);
     }
-    assert_eq!(judged(&of_written(&operations), ModelChoice::UniqueIds).verdict, Verdict::Valid);
-    operations[3].seen = Some("7".to_owned());
-    let judgement = judged(&of_written(&operations), ModelChoice::UniqueIds);
     assert_eq!(
-        judgement.decisive().unwrap().message,
+        check_with_model(&history_from_specs(&operations), ModelChoice::UniqueIds).verdict,
+        Verdict::Valid
+    );
+    operations[3].observed = Some("7".to_owned());
+    let result = check_with_model(&history_from_specs(&operations), ModelChoice::UniqueIds);
+    assert_eq!(
+        result.decisive_finding().unwrap().message,
         "id generator `b` returned the same id twice"
     );
-    assert_eq!(judgement.decisive().unwrap().rule, "unique-ids");
+    assert_eq!(result.decisive_finding().unwrap().rule, "unique-ids");
     let verdicts: Vec<Verdict> =
-        judgement.examination.objects.iter().map(ObjectResult::verdict).collect();
+        result.examination.objects.iter().map(ObjectResult::verdict).collect();
     assert_eq!(verdicts, [Verdict::Valid, Verdict::Invalid]);
 }
 
 #[test]
-fn what_a_model_does_not_know_makes_its_object_unknown() {
+fn an_unsupported_operation_makes_its_object_unknown() {
     let bank = "read null 0 1 {\"a\":5}\nread null 4 5 {\"a\":9}\n";
-    check(ModelChoice::Bank, bank, Verdict::Invalid);
+    assert_verdict(ModelChoice::Bank, bank, Verdict::Invalid);
     for unknown in ["deposit 4 2 3 4", "deposit 4 2 - -"] {
-        let said = said(ModelChoice::Bank, &format!("{bank}{unknown}"));
+        let description = describe_verdict(ModelChoice::Bank, &format!("{bank}{unknown}"));
         assert_eq!(
-            said,
+            description,
             "unknown: the bank could not be checked: `deposit` on line 5 is not an operation of this model"
         );
     }
     // A failed operation had no effect.
-    check(ModelChoice::Bank, &format!("{bank}deposit 4 2 3 fail"), Verdict::Invalid);
+    assert_verdict(ModelChoice::Bank, &format!("{bank}deposit 4 2 3 fail"), Verdict::Invalid);
     // An operation without a key may have affected any bank.
-    let mut operations = written(&format!("{bank}deposit 4 2 3 4"));
+    let mut operations = parse_rows(&format!("{bank}deposit 4 2 3 4"));
     operations[0].key = Some("a");
     operations[1].key = Some("a");
-    let history = of_written(&operations);
+    let history = history_from_specs(&operations);
     let results = check_model(&history, ModelChoice::Bank, &Options::default());
     assert!(
         results.iter().all(|result| result.answer.verdict() == Verdict::Unknown),
         "{results:?}"
     );
     operations[2].key = Some("b");
-    assert_eq!(judged(&of_written(&operations), ModelChoice::Bank).verdict, Verdict::Invalid);
+    assert_eq!(
+        check_with_model(&history_from_specs(&operations), ModelChoice::Bank).verdict,
+        Verdict::Invalid
+    );
 }
 
 #[test]
@@ -181,19 +192,20 @@ fn without_an_observation_nothing_is_proved() {
         (ModelChoice::Bank, "transfer {\"from\":0} 0 1 null\nread null 2 3 fail"),
     ];
     for (model, rows) in unseen {
-        check(model, rows, Verdict::Vacuous);
+        assert_verdict(model, rows, Verdict::Vacuous);
     }
     assert_eq!(
-        said(unseen[0].0, unseen[0].1),
+        describe_verdict(unseen[0].0, unseen[0].1),
         "vacuous: no element was dequeued, so there was nothing to check\n  \
          remedy: the history needs successful reads, including the values they returned"
     );
 }
 
 #[test]
-fn a_check_that_is_stopped_says_so() {
+fn a_stopped_check_is_unknown() {
     let stop = || true;
     let options = Options { stop: Some(&stop), ..Options::default() };
-    let results = check_model(&history("generate null 0 1 7"), ModelChoice::UniqueIds, &options);
+    let results =
+        check_model(&history_from_rows("generate null 0 1 7"), ModelChoice::UniqueIds, &options);
     assert_eq!(results[0].answer.verdict(), Verdict::Unknown);
 }

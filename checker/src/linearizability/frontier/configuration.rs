@@ -5,17 +5,17 @@ use std::hash::Hasher;
 
 use rustc_hash::FxHasher;
 
-use super::counts::Counts;
+use super::counts::UsageCounts;
 
 /// A bitset with one slot per pending operation. The implementation is chosen per key, by its
 /// maximum concurrency.
-pub(super) trait Slots: Clone + PartialEq {
+pub(super) trait SlotSet: Clone + PartialEq {
     /// Returns an empty set with room for `width` slots.
-    fn none(width: usize) -> Self;
+    fn empty(width: usize) -> Self;
     fn words(&self) -> &[u64];
     fn words_mut(&mut self) -> &mut [u64];
 
-    fn has(&self, slot: usize) -> bool {
+    fn contains(&self, slot: usize) -> bool {
         self.words()[slot / 64] >> (slot % 64) & 1 == 1
     }
 
@@ -27,13 +27,13 @@ pub(super) trait Slots: Clone + PartialEq {
         self.words_mut()[slot / 64] &= !(1 << (slot % 64));
     }
 
-    fn is_within(&self, other: &Self) -> bool {
+    fn is_subset(&self, other: &Self) -> bool {
         self.words().iter().zip(other.words()).all(|(one, other)| one & !other == 0)
     }
 }
 
-impl<const WORDS: usize> Slots for [u64; WORDS] {
-    fn none(_: usize) -> Self {
+impl<const WORDS: usize> SlotSet for [u64; WORDS] {
+    fn empty(_: usize) -> Self {
         [0; WORDS]
     }
 
@@ -47,8 +47,8 @@ impl<const WORDS: usize> Slots for [u64; WORDS] {
 }
 
 /// A heap-allocated set of any width, for histories with unusually high concurrency.
-impl Slots for Box<[u64]> {
-    fn none(width: usize) -> Self {
+impl SlotSet for Box<[u64]> {
+    fn empty(width: usize) -> Self {
         vec![0; width.div_ceil(64)].into_boxed_slice()
     }
 
@@ -82,14 +82,14 @@ pub(super) struct Configuration<S> {
     pub(super) trail: u32,
 }
 
-impl<S: Slots> Configuration<S> {
+impl<S: SlotSet> Configuration<S> {
     /// Returns whether `other` allows every continuation that `self` does: it has used no more and
     /// served no less. Usage of indeterminate operations that is not being compared only breaks
     /// ties.
-    pub(super) fn is_dominated_by(&self, other: &Configuration<S>, counts: &Counts) -> bool {
+    pub(super) fn is_dominated_by(&self, other: &Configuration<S>, counts: &UsageCounts) -> bool {
         if other.written_at < self.written_at
-            || !other.used.is_within(&self.used)
-            || !self.served.is_within(&other.served)
+            || !other.used.is_subset(&self.used)
+            || !self.served.is_subset(&other.served)
         {
             return false;
         }
@@ -99,13 +99,13 @@ impl<S: Slots> Configuration<S> {
         let alike = other.written_at == self.written_at
             && other.used == self.used
             && other.served == self.served;
-        counts.are_within(other.counts, self.counts)
+        counts.uses_no_more_than(other.counts, self.counts)
             && (!alike || counts.total(other.counts) <= counts.total(self.counts))
     }
 
     /// Returns whether both have the same value and applied compare-and-sets, which dominance
     /// requires.
-    pub(super) fn is_of_group(&self, other: &Configuration<S>) -> bool {
+    pub(super) fn is_same_group(&self, other: &Configuration<S>) -> bool {
         self.value == other.value && self.replaced == other.replaced
     }
 

@@ -3,110 +3,111 @@
 
 use rustc_hash::FxHashMap;
 
-use super::super::meaning::Meaning;
-use super::super::time::{Place, Times};
+use super::super::effect::RegisterEffect;
+use super::super::time::{OperationTimes, RegisterOpRef};
 use crate::history::History;
 use crate::history::values::ValueId;
 
 /// A register operation with its effect and real-time interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) struct Item {
-    pub(in super::super) meaning: Meaning,
+pub(in super::super) struct RegisterItem {
+    pub(in super::super) effect: RegisterEffect,
     pub(in super::super) invoked_ns: i64,
     /// [`OperationTimes::NEVER`] if the operation is indeterminate.
     pub(in super::super) returned_ns: i64,
     /// Index in the history, or `None` for a synthetic operation.
-    pub(in super::super) place: Option<u32>,
+    pub(in super::super) index: Option<u32>,
 }
 
-impl Item {
-    pub(in super::super) fn at(history: &History, place: u32) -> Item {
-        let times = Times::of(history);
-        let operation = Place::of(place);
-        Item {
-            meaning: Meaning::at(history, operation),
+impl RegisterItem {
+    pub(in super::super) fn from_history(history: &History, index: u32) -> RegisterItem {
+        let times = OperationTimes::new(history);
+        let operation = RegisterOpRef::new(index);
+        RegisterItem {
+            effect: RegisterEffect::from_op_ref(history, operation),
             invoked_ns: times.invoked_ns(operation),
             returned_ns: times.returned_ns(operation),
-            place: Some(place),
+            index: Some(index),
         }
     }
 }
 
 /// A [`RegisterEffect`] whose values are dense ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) enum Act {
-    Saw(u32),
-    SawOther(u32),
+pub(super) enum DenseEffect {
+    Observed(u32),
+    ObservedOther(u32),
     Wrote(u32),
     Replaced(u32, u32),
 }
 
-impl Act {
+impl DenseEffect {
     /// Returns the value written, or `None` if the register is unchanged.
-    pub(super) fn left(self) -> Option<u32> {
+    pub(super) fn written(self) -> Option<u32> {
         match self {
-            Act::Wrote(value) | Act::Replaced(_, value) => Some(value),
+            DenseEffect::Wrote(value) | DenseEffect::Replaced(_, value) => Some(value),
             _ => None,
         }
     }
 
     /// Returns whether this is a read or failed compare-and-set that is consistent with `value`.
-    pub(super) fn sees(self, value: u32) -> bool {
+    pub(super) fn can_observe(self, value: u32) -> bool {
         match self {
-            Act::Saw(seen) => seen == value,
-            Act::SawOther(expected) => expected != value,
+            DenseEffect::Observed(seen) => seen == value,
+            DenseEffect::ObservedOther(expected) => expected != value,
             _ => false,
         }
     }
 }
 
 /// Indeterminate operations that differ only in their invocation time.
-pub(super) struct Class {
-    pub(super) act: Act,
+pub(super) struct IndeterminateClass {
+    pub(super) effect: DenseEffect,
     /// Item indices, in invocation order.
     pub(super) members: Vec<u32>,
 }
 
 /// An invocation or return, as (time, is a return, item index).
-pub(super) type Event = (i64, bool, u32);
+pub(super) type SweepEvent = (i64, bool, u32);
 
 /// One register's operations, prepared for the frontier search.
-pub(in super::super) struct Register {
-    pub(in super::super) items: Vec<Item>,
-    pub(super) acts: Vec<Act>,
+pub(in super::super) struct RegisterProblem {
+    pub(in super::super) items: Vec<RegisterItem>,
+    pub(super) effects: Vec<DenseEffect>,
     pub(super) initial: u32,
-    pub(super) values: usize,
-    pub(super) events: Vec<Event>,
-    pub(super) classes: Vec<Class>,
+    pub(super) n_values: usize,
+    pub(super) events: Vec<SweepEvent>,
+    pub(super) classes: Vec<IndeterminateClass>,
     /// Class index of each indeterminate item.
     pub(super) class_of: FxHashMap<u32, u32>,
     /// Maximum number of concurrent operations, not counting indeterminate ones.
     pub(super) width: usize,
 }
 
-impl Register {
+impl RegisterProblem {
     /// Prepares `items` for a register that starts with `initial`. Items without an effect are
     /// dropped. Values that no operation reads or expects are indistinguishable, and share one id.
-    pub(in super::super) fn of(
-        items: impl IntoIterator<Item = Item>,
+    pub(in super::super) fn new(
+        items: impl IntoIterator<Item = RegisterItem>,
         initial: ValueId,
-    ) -> Register {
-        let items: Vec<Item> = items.into_iter().collect();
+    ) -> RegisterProblem {
+        let items: Vec<RegisterItem> = items.into_iter().collect();
         let mut dense: FxHashMap<ValueId, u32> = FxHashMap::from_iter([(initial, 0)]);
         for item in &items {
-            if let Meaning::Saw(value) | Meaning::SawOther(value) | Meaning::Replaced(value, _) =
-                item.meaning
+            if let RegisterEffect::Observed(value)
+            | RegisterEffect::ObservedOther(value)
+            | RegisterEffect::Replaced(value, _) = item.effect
             {
                 let next = dense.len() as u32;
                 dense.entry(value).or_insert(next);
             }
         }
         let anonymous = dense.len() as u32;
-        let mut register = Register {
+        let mut register = RegisterProblem {
             items: Vec::new(),
-            acts: Vec::new(),
+            effects: Vec::new(),
             initial: 0,
-            values: 0,
+            n_values: 0,
             events: Vec::new(),
             classes: Vec::new(),
             class_of: FxHashMap::default(),
@@ -114,40 +115,42 @@ impl Register {
         };
         for item in items {
             let number = |value: ValueId| dense.get(&value).copied().unwrap_or(anonymous);
-            let act = match item.meaning {
-                Meaning::Nothing | Meaning::Foreign => continue,
-                Meaning::Saw(value) => Act::Saw(number(value)),
-                Meaning::SawOther(value) => Act::SawOther(number(value)),
-                Meaning::Wrote(value) => Act::Wrote(number(value)),
-                Meaning::Replaced(expected, new) => Act::Replaced(number(expected), number(new)),
+            let effect = match item.effect {
+                RegisterEffect::NoEffect | RegisterEffect::Unsupported => continue,
+                RegisterEffect::Observed(value) => DenseEffect::Observed(number(value)),
+                RegisterEffect::ObservedOther(value) => DenseEffect::ObservedOther(number(value)),
+                RegisterEffect::Wrote(value) => DenseEffect::Wrote(number(value)),
+                RegisterEffect::Replaced(expected, new) => {
+                    DenseEffect::Replaced(number(expected), number(new))
+                }
             };
-            let place = register.items.len() as u32;
-            register.events.push((item.invoked_ns, false, place));
-            if item.returned_ns != Times::NEVER {
-                register.events.push((item.returned_ns, true, place));
+            let index = register.items.len() as u32;
+            register.events.push((item.invoked_ns, false, index));
+            if item.returned_ns != OperationTimes::NEVER {
+                register.events.push((item.returned_ns, true, index));
             }
             register.items.push(item);
-            register.acts.push(act);
+            register.effects.push(effect);
         }
-        register.values = dense.len() + 1;
+        register.n_values = dense.len() + 1;
         register.events.sort_unstable();
-        register.classify();
+        register.group_indeterminate();
         register
     }
 
-    fn classify(&mut self) {
-        let mut by_act: FxHashMap<Act, u32> = FxHashMap::default();
-        let (mut open, mut width) = (0_usize, 0);
+    fn group_indeterminate(&mut self) {
+        let mut by_effect: FxHashMap<DenseEffect, u32> = FxHashMap::default();
+        let (mut n_pending, mut width) = (0_usize, 0);
         for &(_, is_return, item) in &self.events {
-            if self.items[item as usize].returned_ns != Times::NEVER {
-                open = if is_return { open - 1 } else { open + 1 };
-                width = width.max(open);
+            if self.items[item as usize].returned_ns != OperationTimes::NEVER {
+                n_pending = if is_return { n_pending - 1 } else { n_pending + 1 };
+                width = width.max(n_pending);
                 continue;
             }
-            let act = self.acts[item as usize];
-            let class = *by_act.entry(act).or_insert(self.classes.len() as u32);
+            let effect = self.effects[item as usize];
+            let class = *by_effect.entry(effect).or_insert(self.classes.len() as u32);
             if class as usize == self.classes.len() {
-                self.classes.push(Class { act, members: Vec::new() });
+                self.classes.push(IndeterminateClass { effect, members: Vec::new() });
             }
             self.classes[class as usize].members.push(item);
             self.class_of.insert(item, class);

@@ -1,34 +1,34 @@
 //! Processes one return event: extends each configuration in every useful way until the returning
 //! operation has taken effect.
 
-use super::configuration::{Configuration, Slots};
-use super::sweep::{Pending, Sweep};
-use super::trail::By;
-use super::{Act, Ended};
+use super::configuration::{Configuration, SlotSet};
+use super::sweep::{FrontierSweep, PendingItem};
+use super::trail::ChangeSource;
+use super::{DenseEffect, SearchCutoff};
 
 /// Marks a change as a write, which can absorb unobserved writes directly before it.
 #[derive(PartialEq)]
-struct Absorbs;
+struct AbsorbingWrite;
 
-impl<S: Slots> Sweep<'_, S> {
+impl<S: SlotSet> FrontierSweep<'_, S> {
     /// Fills `done` with the successors of `frontier` in which `returning` has taken effect.
-    pub(super) fn place(
+    pub(super) fn linearize(
         &mut self,
-        x: Pending,
+        returning: PendingItem,
         frontier: Vec<Configuration<S>>,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), SearchCutoff> {
         for configuration in frontier {
-            self.begin(x, configuration);
+            self.seed_configuration(returning, configuration);
         }
-        while let Some(place) = self.open.pop() {
+        while let Some(index) = self.worklist.pop() {
             let comparisons = self.seen.take_comparisons() + self.done.take_comparisons();
             self.meter.spend(comparisons)?;
             // A configuration inserted since then may dominate this one.
-            let Some(configuration) = self.seen.get(place).cloned() else {
+            let Some(configuration) = self.seen.get(index).cloned() else {
                 continue;
             };
-            self.go_on(x, &configuration);
-            self.meter.hold(
+            self.expand(returning, &configuration);
+            self.meter.check_memory(
                 self.seen.bytes() + self.done.bytes() + self.trail.bytes() + self.counts.bytes(),
             )?;
         }
@@ -36,63 +36,68 @@ impl<S: Slots> Sweep<'_, S> {
         Ok(())
     }
 
-    fn begin(&mut self, x: Pending, configuration: Configuration<S>) {
-        let goes_on = match x.act {
-            Act::Saw(_) | Act::SawOther(_) => !configuration.served.has(x.slot),
-            Act::Replaced(..) => !configuration.replaced.has(x.slot),
-            Act::Wrote(_) if configuration.used.has(x.slot) => false,
+    fn seed_configuration(&mut self, returning: PendingItem, configuration: Configuration<S>) {
+        let needs_expansion = match returning.effect {
+            DenseEffect::Observed(_) | DenseEffect::ObservedOther(_) => {
+                !configuration.served.contains(returning.slot)
+            }
+            DenseEffect::Replaced(..) => !configuration.replaced.contains(returning.slot),
+            DenseEffect::Wrote(_) if configuration.used.contains(returning.slot) => false,
             // The write may have been absorbed. Also try making it visible now, if another
             // operation could observe it.
-            Act::Wrote(value) if configuration.written_at >= x.invoked_at => {
+            DenseEffect::Wrote(value) if configuration.written_at >= returning.invoked_at => {
                 self.done.insert(configuration.clone(), &self.counts);
-                if self.looks[value as usize] == 0 && self.failed == 0 {
+                if self.n_readers[value as usize] == 0 && self.n_failed_cas == 0 {
                     return;
                 }
                 true
             }
-            Act::Wrote(_) => true,
+            DenseEffect::Wrote(_) => true,
         };
-        if goes_on {
-            self.open.extend(self.seen.insert(configuration, &self.counts));
+        if needs_expansion {
+            self.worklist.extend(self.seen.insert(configuration, &self.counts));
         } else {
             self.done.insert(configuration, &self.counts);
         }
     }
 
     /// Applies to `from` every allowed change that is useful or is the returning operation.
-    fn go_on(&mut self, x: Pending, from: &Configuration<S>) {
-        self.want(from);
-        let anonymous = self.change_what_returns(x, from);
-        self.change_what_is_unknown(x, from, anonymous);
+    fn expand(&mut self, returning: PendingItem, from: &Configuration<S>) {
+        self.compute_useful_values(from);
+        let anonymous = self.try_pending_changes(returning, from);
+        self.try_indeterminate_changes(returning, from, anonymous);
     }
 
     /// Computes the useful values: those that a pending operation needs, and those from which
     /// indeterminate compare-and-sets lead to them.
-    fn want(&mut self, from: &Configuration<S>) {
-        self.wanted.clear();
-        for observer in self.observers.iter().filter(|observer| !from.served.has(observer.slot)) {
-            match observer.act {
-                Act::Saw(value) => {
-                    self.wanted.insert(value);
+    fn compute_useful_values(&mut self, from: &Configuration<S>) {
+        self.useful.clear();
+        for observer in
+            self.observers.iter().filter(|observer| !from.served.contains(observer.slot))
+        {
+            match observer.effect {
+                DenseEffect::Observed(value) => {
+                    self.useful.insert(value);
                 }
-                _ => self.wanted.any_other = true,
+                _ => self.useful.any_other = true,
             }
         }
-        for change in self.changes.iter().filter(|change| !from.replaced.has(change.slot)) {
-            if let Act::Replaced(expected, _) = change.act {
-                self.wanted.insert(expected);
+        for change in self.changes.iter().filter(|change| !from.replaced.contains(change.slot)) {
+            if let DenseEffect::Replaced(expected, _) = change.effect {
+                self.useful.insert(expected);
             }
         }
         let mut grows = true;
         while grows {
             grows = false;
-            for place in 0..self.open_classes.len() {
-                let class = self.open_classes[place];
-                if let Act::Replaced(expected, new) = self.register.classes[class as usize].act
-                    && self.wanted.has(new, expected)
-                    && self.has_left(from, class)
+            for index in 0..self.live_classes.len() {
+                let class = self.live_classes[index];
+                if let DenseEffect::Replaced(expected, new) =
+                    self.register.classes[class as usize].effect
+                    && self.useful.is_useful_change(new, expected)
+                    && self.class_has_unused(from, class)
                 {
-                    grows |= self.wanted.insert(expected);
+                    grows |= self.useful.insert(expected);
                 }
             }
         }
@@ -100,145 +105,169 @@ impl<S: Slots> Sweep<'_, S> {
 
     /// Returns whether `class` has an unused operation. If not, and the class is not compared,
     /// records when it ran out.
-    fn has_left(&mut self, from: &Configuration<S>, class: u32) -> bool {
-        let left = self.counts.count(from.counts, class) < self.counts.available[class as usize];
-        if !left && !self.counts.is_compared(class) {
+    fn class_has_unused(&mut self, from: &Configuration<S>, class: u32) -> bool {
+        let has_unused =
+            self.counts.count(from.counts, class) < self.counts.available[class as usize];
+        if !has_unused && !self.counts.is_compared(class) {
             self.blocked[class as usize] = self.now;
         }
-        left
+        has_unused
     }
 
     /// Tries the pending changes that will return. Returns whether one wrote a forgotten value.
-    fn change_what_returns(&mut self, x: Pending, from: &Configuration<S>) -> bool {
+    fn try_pending_changes(&mut self, returning: PendingItem, from: &Configuration<S>) -> bool {
         // Among pending changes with the same effect, try only the first to return; the others are
         // no better. All forgotten values count as the same value.
-        let mut tried: Option<Act> = None;
-        let mut anonymous: Option<Pending> = None;
-        for place in 0..self.changes.len() {
-            let change = self.changes[place];
-            let is_used = from.used.has(change.slot) || from.replaced.has(change.slot);
-            if is_used || tried == Some(change.act) {
+        let mut tried: Option<DenseEffect> = None;
+        let mut anonymous: Option<PendingItem> = None;
+        for index in 0..self.changes.len() {
+            let change = self.changes[index];
+            let is_used = from.used.contains(change.slot) || from.replaced.contains(change.slot);
+            if is_used || tried == Some(change.effect) {
                 continue;
             }
-            match change.act {
+            match change.effect {
                 // Rewriting the current value lets other writes be absorbed before a
                 // compare-and-set that expects that value.
-                Act::Wrote(value)
-                    if change.slot == x.slot
-                        || self.wanted.is_looked_for(value)
-                        || self.wanted.has(value, from.value) =>
+                DenseEffect::Wrote(value)
+                    if change.slot == returning.slot
+                        || self.useful.contains(value)
+                        || self.useful.is_useful_change(value, from.value) =>
                 {
-                    if change.slot != x.slot && self.is_forgotten(value) {
+                    if change.slot != returning.slot && self.is_forgotten(value) {
                         let known =
                             anonymous.filter(|known| known.returned_ns <= change.returned_ns);
                         anonymous = known.or(Some(change));
                         continue;
                     }
                 }
-                Act::Replaced(expected, _) if expected == from.value => {}
+                DenseEffect::Replaced(expected, _) if expected == from.value => {}
                 _ => continue,
             }
-            tried = Some(change.act);
-            self.change_known(x, from, change);
+            tried = Some(change.effect);
+            self.apply_pending_change(returning, from, change);
         }
         if let Some(change) = anonymous {
-            self.change_known(x, from, change);
+            self.apply_pending_change(returning, from, change);
         }
         anonymous.is_some()
     }
 
-    fn change_known(&mut self, x: Pending, from: &Configuration<S>, change: Pending) {
+    fn apply_pending_change(
+        &mut self,
+        returning: PendingItem,
+        from: &Configuration<S>,
+        change: PendingItem,
+    ) {
         let mut to = from.clone();
-        if matches!(change.act, Act::Wrote(_)) {
+        if matches!(change.effect, DenseEffect::Wrote(_)) {
             to.used.insert(change.slot);
             to.written_at = self.now;
         } else {
             to.replaced.insert(change.slot);
         }
-        self.arrive(x, to, change.act, By::Item(change.item));
+        self.add_successor(returning, to, change.effect, ChangeSource::Item(change.item));
     }
 
     /// Tries the indeterminate changes. Those that write a forgotten value are useful only if any
     /// other value is. One such write suffices, but every compare-and-set is tried, because its
     /// expected value will not recur.
-    fn change_what_is_unknown(&mut self, x: Pending, from: &Configuration<S>, mut anonymous: bool) {
-        for place in 0..self.open_classes.len() {
-            self.change_unknown(x, from, self.open_classes[place]);
+    fn try_indeterminate_changes(
+        &mut self,
+        returning: PendingItem,
+        from: &Configuration<S>,
+        mut wrote_forgotten: bool,
+    ) {
+        for index in 0..self.live_classes.len() {
+            self.try_class(returning, from, self.live_classes[index]);
         }
-        if !self.wanted.any_other {
+        if !self.useful.any_other {
             return;
         }
-        for place in 0..self.forgotten_classes.len() {
-            let class = self.forgotten_classes[place];
-            let is_write = matches!(self.register.classes[class as usize].act, Act::Wrote(_));
-            if !(is_write && anonymous) {
-                anonymous |= self.change_unknown(x, from, class) == Some(Absorbs);
+        for index in 0..self.forgotten_classes.len() {
+            let class = self.forgotten_classes[index];
+            let is_write =
+                matches!(self.register.classes[class as usize].effect, DenseEffect::Wrote(_));
+            if !(is_write && wrote_forgotten) {
+                wrote_forgotten |= self.try_class(returning, from, class) == Some(AbsorbingWrite);
             }
         }
     }
 
     /// Applies one operation of `class`, if that is useful and one is unused.
-    fn change_unknown(
+    fn try_class(
         &mut self,
-        x: Pending,
+        returning: PendingItem,
         from: &Configuration<S>,
         class: u32,
-    ) -> Option<Absorbs> {
-        let act = self.register.classes[class as usize].act;
-        let absorbs = match act {
-            Act::Wrote(value) if self.wanted.has(value, from.value) => Some(Absorbs),
-            // This write absorbs others and restores the value that a compare-and-set expects.
-            Act::Wrote(value) if self.wanted.is_looked_for(value) && from.written_at < self.now => {
-                Some(Absorbs)
+    ) -> Option<AbsorbingWrite> {
+        let effect = self.register.classes[class as usize].effect;
+        let absorbs = match effect {
+            DenseEffect::Wrote(value) if self.useful.is_useful_change(value, from.value) => {
+                Some(AbsorbingWrite)
             }
-            Act::Replaced(expected, new)
-                if expected == from.value && self.wanted.has(new, from.value) =>
+            // This write absorbs others and restores the value that a compare-and-set expects.
+            DenseEffect::Wrote(value)
+                if self.useful.contains(value) && from.written_at < self.now =>
+            {
+                Some(AbsorbingWrite)
+            }
+            DenseEffect::Replaced(expected, new)
+                if expected == from.value && self.useful.is_useful_change(new, from.value) =>
             {
                 None
             }
             _ => return None,
         };
-        if self.has_unused(from, act) || !self.has_left(from, class) {
+        if self.has_unused_pending(from, effect) || !self.class_has_unused(from, class) {
             return None;
         }
         let mut to = from.clone();
         if absorbs.is_some() {
             to.written_at = self.now;
         }
-        to.counts = self.counts.with_one(to.counts, class);
-        self.arrive(x, to, act, By::Class(class));
+        to.counts = self.counts.increment(to.counts, class);
+        self.add_successor(returning, to, effect, ChangeSource::Class(class));
         absorbs
     }
 
     /// Returns whether an unused pending operation, which must take effect anyway, has the same
     /// effect.
-    fn has_unused(&self, from: &Configuration<S>, act: Act) -> bool {
-        let begin = self.changes.partition_point(|change| change.act < act);
+    fn has_unused_pending(&self, from: &Configuration<S>, effect: DenseEffect) -> bool {
+        let begin = self.changes.partition_point(|change| change.effect < effect);
         self.changes[begin..]
             .iter()
-            .take_while(|change| change.act == act)
-            .any(|change| !from.used.has(change.slot) && !from.replaced.has(change.slot))
+            .take_while(|change| change.effect == effect)
+            .any(|change| !from.used.contains(change.slot) && !from.replaced.contains(change.slot))
     }
 
-    fn arrive(&mut self, x: Pending, mut to: Configuration<S>, act: Act, by: By) {
-        to.value = act.left().expect("only what changes the register is a change");
+    fn add_successor(
+        &mut self,
+        returning: PendingItem,
+        mut to: Configuration<S>,
+        effect: DenseEffect,
+        source: ChangeSource,
+    ) {
+        to.value = effect.written().expect("only what changes the register is a change");
         for observer in &self.observers {
-            if observer.act.sees(to.value) {
+            if observer.effect.can_observe(to.value) {
                 to.served.insert(observer.slot);
             }
         }
-        let is_done = match x.act {
-            Act::Saw(_) | Act::SawOther(_) => to.served.has(x.slot),
-            Act::Replaced(..) => to.replaced.has(x.slot),
+        let is_done = match returning.effect {
+            DenseEffect::Observed(_) | DenseEffect::ObservedOther(_) => {
+                to.served.contains(returning.slot)
+            }
+            DenseEffect::Replaced(..) => to.replaced.contains(returning.slot),
             // A write that another write would absorb now could equally precede that write.
-            Act::Wrote(_) => to.used.has(x.slot),
+            DenseEffect::Wrote(_) => to.used.contains(returning.slot),
         };
         let before = to.trail;
         let into = if is_done { &mut self.done } else { &mut self.seen };
-        if let Some(place) = into.insert(to, &self.counts) {
-            into.set_trail(place, self.trail.push(before, by, self.now));
+        if let Some(index) = into.insert(to, &self.counts) {
+            into.set_trail(index, self.trail.push(before, source, self.now));
             if !is_done {
-                self.open.push(place);
+                self.worklist.push(index);
             }
         }
     }

@@ -15,75 +15,80 @@ use std::borrow::Cow;
 
 use rustc_hash::FxHashMap;
 
-use super::elements::{self, Item, Table, each_item};
+use super::elements::{self, IntegerIdMap, JsonElement, for_each_element};
 use crate::history::History;
 use crate::history::interval::{NEVER, interval};
-use crate::history::operation::{Function, Operation, Outcome};
-use crate::model::Value;
+use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::model::ModelValue;
 
 /// An operation's index and real-time interval.
 #[derive(Clone, Copy)]
-struct Span {
-    place: u32,
+struct OperationSpan {
+    index: u32,
     invoked_ns: i64,
     /// [`NEVER`] if the operation need not take effect.
     returned_ns: i64,
 }
 
-struct Read {
-    span: Span,
+struct SizedRead {
+    span: OperationSpan,
     /// Number of elements that the read returned.
     size: usize,
 }
 
 /// The operations of one grow-only set.
-pub(super) struct Chain<'a> {
+pub(super) struct GrowOnlySet<'a> {
     history: &'a History,
     /// The adds of each element, in invocation order.
-    adds: Vec<Vec<Span>>,
-    by_integer: Table,
+    adds: Vec<Vec<OperationSpan>>,
+    by_integer: IntegerIdMap,
     by_text: FxHashMap<Cow<'a, str>, u32>,
     /// Reads, sorted by result size and then by invocation.
-    reads: Vec<Read>,
+    reads: Vec<SizedRead>,
 }
 
 /// The shortest prefix of a set's history that is not linearizable.
-pub(super) struct Cut {
+pub(super) struct RefutedSetPrefix {
     /// A linearization of the operations that returned before `stuck`.
     pub(super) prefix: Vec<usize>,
     /// The operation whose return ends the refuted prefix.
     pub(super) stuck: u32,
     /// The counterexample's operations, including all adds of the elements involved.
-    pub(super) places: Vec<u32>,
+    pub(super) indices: Vec<u32>,
     /// The elements involved in the counterexample.
-    pub(super) values: Vec<Value>,
+    pub(super) values: Vec<ModelValue>,
 }
 
 /// The operations and elements that refute a prefix of a set's history.
-struct Refuted {
-    spans: Vec<Span>,
-    values: Vec<Value>,
+struct SetConflict {
+    spans: Vec<OperationSpan>,
+    values: Vec<ModelValue>,
 }
 
 /// The interval from `low` to `high` in which an element's add or a read must take effect.
 #[derive(Clone, Copy)]
-struct Moment {
+struct EffectInterval {
     low: i64,
     high: i64,
     /// The operation invoked at `low`. `high_span` is the one that returns at `high`.
-    low_span: Span,
-    high_span: Span,
+    low_span: OperationSpan,
+    high_span: OperationSpan,
 }
 
-impl Moment {
-    fn of(span: Span) -> Moment {
-        Moment { low: span.invoked_ns, high: span.returned_ns, low_span: span, high_span: span }
+impl EffectInterval {
+    fn from_span(span: OperationSpan) -> EffectInterval {
+        EffectInterval {
+            low: span.invoked_ns,
+            high: span.returned_ns,
+            low_span: span,
+            high_span: span,
+        }
     }
 }
 
 /// An element's constraints within one prefix of the history.
-struct Element {
-    moment: Moment,
+struct ElementConstraint {
+    interval: EffectInterval,
     /// The first level whose reads contain the element.
     level: usize,
     is_required: bool,
@@ -91,7 +96,7 @@ struct Element {
 
 /// Per-element state for scanning read results. Kept small, since each read may list every element.
 #[derive(Clone, Copy)]
-struct Mark {
+struct ElementMark {
     /// Index of the last read that contained the element.
     found_in: u32,
     /// The element's level, or [`UNSEEN`] or [`ABSENT`].
@@ -103,47 +108,47 @@ const UNSEEN: u32 = u32::MAX;
 const ABSENT: u32 = u32::MAX - 1;
 
 /// The reads that returned the same result, and the size of that result.
-struct Level {
+struct ReadLevel {
     size: usize,
-    reads: Vec<Span>,
+    reads: Vec<OperationSpan>,
 }
 
 /// An entry of the chain: an element's add, or a read with its level.
 #[derive(Clone, Copy)]
-enum What {
+enum ChainEntry {
     Element(u32),
-    Read(Span, usize),
+    Read(OperationSpan, usize),
 }
 
-impl<'a> Chain<'a> {
+impl<'a> GrowOnlySet<'a> {
     /// Collects the operations at `indices`. Returns `None` unless they are all adds or full reads.
-    pub(super) fn of(history: &'a History, places: &[u32]) -> Option<Chain<'a>> {
-        let mut chain = Chain {
+    pub(super) fn new(history: &'a History, indices: &[u32]) -> Option<GrowOnlySet<'a>> {
+        let mut chain = GrowOnlySet {
             history,
             adds: Vec::new(),
-            by_integer: Table::default(),
+            by_integer: IntegerIdMap::default(),
             by_text: FxHashMap::default(),
             reads: Vec::new(),
         };
-        let mut order: Vec<(i64, u32)> = Vec::with_capacity(places.len());
-        for &place in places {
-            order.push((interval(history, &history.operations[place as usize]).0, place));
+        let mut order: Vec<(i64, u32)> = Vec::with_capacity(indices.len());
+        for &index in indices {
+            order.push((interval(history, &history.operations[index as usize]).0, index));
         }
         order.sort_unstable();
-        for (_, place) in order {
-            let operation = &history.operations[place as usize];
+        for (_, index) in order {
+            let operation = &history.operations[index as usize];
             let (invoked_ns, returned_ns) = interval(history, operation);
-            let span = Span { place, invoked_ns, returned_ns };
+            let span = OperationSpan { index, invoked_ns, returned_ns };
             match operation.f {
                 // Failed operations and unanswered reads constrain nothing.
                 _ if operation.outcome == Outcome::Fail => {}
-                Function::Read if operation.outcome == Outcome::Ok => {
-                    let size = elements::count(&chain.answer(place))?;
-                    chain.reads.push(Read { span, size });
+                OpFunction::Read if operation.outcome == Outcome::Ok => {
+                    let size = elements::count_elements(&chain.read_result(index))?;
+                    chain.reads.push(SizedRead { span, size });
                 }
-                Function::Read => {}
-                Function::Other(_) if history.function(operation) == "add" => {
-                    chain.add(operation, span)
+                OpFunction::Read => {}
+                OpFunction::Other(_) if history.function(operation) == "add" => {
+                    chain.record_add(operation, span)
                 }
                 _ => return None,
             }
@@ -153,17 +158,17 @@ impl<'a> Chain<'a> {
         Some(chain)
     }
 
-    fn add(&mut self, operation: &Operation, span: Span) {
+    fn record_add(&mut self, operation: &Operation, span: OperationSpan) {
         let next = self.adds.len() as u32;
         let element = match operation.argument.integer() {
             Some(integer) => match self.by_integer.get(integer) {
                 elements::NONE => {
-                    self.by_integer.set(integer, next, self.adds.len());
+                    self.by_integer.insert(integer, next, self.adds.len());
                     next
                 }
                 known => known,
             },
-            None => self.of_text(self.history.value(operation.argument), next),
+            None => self.intern_json(self.history.value(operation.argument), next),
         };
         if element == next {
             self.adds.push(Vec::new());
@@ -172,43 +177,43 @@ impl<'a> Chain<'a> {
     }
 
     /// Returns the id of an element that is not a small integer, assigning `next` if it is new.
-    fn of_text(&mut self, json: Cow<'a, str>, next: u32) -> u32 {
-        match Item::of(&json) {
-            Item::Integer(integer) if self.by_integer.get(integer) == elements::NONE => {
-                self.by_integer.set(integer, next, self.adds.len());
+    fn intern_json(&mut self, json: Cow<'a, str>, next: u32) -> u32 {
+        match JsonElement::from_json(&json) {
+            JsonElement::Integer(integer) if self.by_integer.get(integer) == elements::NONE => {
+                self.by_integer.insert(integer, next, self.adds.len());
                 next
             }
-            Item::Integer(integer) => self.by_integer.get(integer),
-            Item::Text(_) => *self.by_text.entry(json).or_insert(next),
+            JsonElement::Integer(integer) => self.by_integer.get(integer),
+            JsonElement::Text(_) => *self.by_text.entry(json).or_insert(next),
         }
     }
 
     /// Returns the result of the read at `index`, as JSON text.
-    fn answer(&self, place: u32) -> Cow<'a, str> {
-        let seen = self.history.operations[place as usize].observed();
+    fn read_result(&self, index: u32) -> Cow<'a, str> {
+        let seen = self.history.operations[index as usize].observed();
         seen.map_or(Cow::Borrowed("null"), |seen| self.history.value(seen))
     }
 
-    fn element(&self, item: Item<'_>) -> Option<u32> {
+    fn element_id(&self, item: JsonElement<'_>) -> Option<u32> {
         match item {
-            Item::Integer(integer) => {
+            JsonElement::Integer(integer) => {
                 Some(self.by_integer.get(integer)).filter(|&element| element != elements::NONE)
             }
-            Item::Text(text) => self.by_text.get(text).copied(),
+            JsonElement::Text(text) => self.by_text.get(text).copied(),
         }
     }
 
-    fn value(&self, element: u32) -> Value {
-        let first = self.adds[element as usize][0].place as usize;
-        Value::of(self.history, self.history.operations[first].argument)
+    fn element_value(&self, element: u32) -> ModelValue {
+        let first = self.adds[element as usize][0].index as usize;
+        ModelValue::from_id(self.history, self.history.operations[first].argument)
     }
 
     /// Returns a linearization, or else the shortest refuted prefix. Bisection works because every
     /// extension of a refuted prefix is refuted.
-    pub(super) fn first_refuted(&self) -> Result<Vec<usize>, Cut> {
-        let mut refuted = match self.decide(NEVER - 1) {
+    pub(super) fn linearize(&self) -> Result<Vec<usize>, RefutedSetPrefix> {
+        let mut conflict = match self.linearize_until(NEVER - 1) {
             Ok(order) => return Ok(order),
-            Err(refuted) => refuted,
+            Err(conflict) => conflict,
         };
         let spans =
             self.adds.iter().flatten().copied().chain(self.reads.iter().map(|read| read.span));
@@ -218,81 +223,82 @@ impl<'a> Chain<'a> {
             .collect();
         returns.sort_unstable();
         returns.dedup();
-        let stuck = |refuted: &Refuted| {
-            let required = refuted.spans.iter().filter(|span| span.returned_ns != NEVER);
-            required.map(|span| (span.returned_ns, span.place)).max().unwrap_or_default()
+        let stuck = |conflict: &SetConflict| {
+            let required = conflict.spans.iter().filter(|span| span.returned_ns != NEVER);
+            required.map(|span| (span.returned_ns, span.index)).max().unwrap_or_default()
         };
-        let end = |refuted: &Refuted| {
-            returns.partition_point(|&returned_ns| returned_ns < stuck(refuted).0)
+        let end = |conflict: &SetConflict| {
+            returns.partition_point(|&returned_ns| returned_ns < stuck(conflict).0)
         };
         // The first `allowed` returns are linearizable; the first `high + 1` are not.
-        let (mut allowed, mut high) = (0, end(&refuted));
+        let (mut allowed, mut high) = (0, end(&conflict));
         let mut prefix = Vec::new();
         let mut is_first = true;
         while allowed < high {
             // There is usually a single violation, so first try the prefix just before it.
             let count = if is_first { high } else { allowed + (high - allowed).div_ceil(2) };
             is_first = false;
-            match self.decide(returns[count - 1]) {
+            match self.linearize_until(returns[count - 1]) {
                 Ok(order) => (allowed, prefix) = (count, order),
                 Err(earlier) => {
                     high = end(&earlier);
-                    refuted = earlier;
+                    conflict = earlier;
                 }
             }
         }
-        let (_, stuck) = stuck(&refuted);
-        let mut places: Vec<u32> = refuted.spans.iter().map(|span| span.place).collect();
-        places.sort_unstable();
-        places.dedup();
-        Err(Cut { prefix, stuck, places, values: refuted.values })
+        let (_, stuck) = stuck(&conflict);
+        let mut indices: Vec<u32> = conflict.spans.iter().map(|span| span.index).collect();
+        indices.sort_unstable();
+        indices.dedup();
+        Err(RefutedSetPrefix { prefix, stuck, indices, values: conflict.values })
     }
 
     /// Linearizes the operations that returned by `until_ns`, treating those pending then as
     /// optional.
-    fn decide(&self, until_ns: i64) -> Result<Vec<usize>, Refuted> {
+    fn linearize_until(&self, until_ns: i64) -> Result<Vec<usize>, SetConflict> {
         // An operation that returns later need not have taken effect yet.
-        let by_then = |span: &Span| {
+        let truncate = |span: &OperationSpan| {
             let returned_ns = if span.returned_ns <= until_ns { span.returned_ns } else { NEVER };
-            (span.invoked_ns <= until_ns).then_some(Span { returned_ns, ..*span })
+            (span.invoked_ns <= until_ns).then_some(OperationSpan { returned_ns, ..*span })
         };
-        let mut elements: Vec<Option<Element>> = Vec::with_capacity(self.adds.len());
+        let mut elements: Vec<Option<ElementConstraint>> = Vec::with_capacity(self.adds.len());
         for adds in &self.adds {
-            let mut element: Option<Element> = None;
-            for add in adds.iter().filter_map(by_then) {
-                let element = element.get_or_insert(Element {
-                    moment: Moment::of(add),
+            let mut element: Option<ElementConstraint> = None;
+            for add in adds.iter().filter_map(truncate) {
+                let element = element.get_or_insert(ElementConstraint {
+                    interval: EffectInterval::from_span(add),
                     level: usize::MAX,
                     is_required: false,
                 });
                 element.is_required |= add.returned_ns != NEVER;
-                if add.returned_ns < element.moment.high {
-                    (element.moment.high, element.moment.high_span) = (add.returned_ns, add);
+                if add.returned_ns < element.interval.high {
+                    (element.interval.high, element.interval.high_span) = (add.returned_ns, add);
                 }
             }
             elements.push(element);
         }
-        let mut levels: Vec<Level> = Vec::new();
-        let absent = Mark { found_in: u32::MAX, level: ABSENT };
-        let new = Mark { level: UNSEEN, ..absent };
-        let mark = |element: &Option<Element>| if element.is_some() { new } else { absent };
-        let mut marks: Vec<Mark> = elements.iter().map(mark).collect();
+        let mut levels: Vec<ReadLevel> = Vec::new();
+        let absent = ElementMark { found_in: u32::MAX, level: ABSENT };
+        let new = ElementMark { level: UNSEEN, ..absent };
+        let mark =
+            |element: &Option<ElementConstraint>| if element.is_some() { new } else { absent };
+        let mut marks: Vec<ElementMark> = elements.iter().map(mark).collect();
         for read in &self.reads {
-            let Some(span) = by_then(&read.span).filter(|span| span.returned_ns != NEVER) else {
+            let Some(span) = truncate(&read.span).filter(|span| span.returned_ns != NEVER) else {
                 continue;
             };
             let level = levels.len() as u32;
             let mut known = 0;
             let mut wrong = None;
-            each_item(&self.answer(span.place), |item| {
-                let element = self.element(item);
+            for_each_element(&self.read_result(span.index), |item| {
+                let element = self.element_id(item);
                 let mark = element.map(|element| &mut marks[element as usize]);
                 let Some(mark) = mark.filter(|mark| mark.level != ABSENT) else {
-                    wrong = wrong.take().or(Some((item.value(), None)));
+                    wrong = wrong.take().or(Some((item.to_model_value(), None)));
                     return;
                 };
-                if std::mem::replace(&mut mark.found_in, span.place) == span.place {
-                    wrong = wrong.take().or(Some((item.value(), element)));
+                if std::mem::replace(&mut mark.found_in, span.index) == span.index {
+                    wrong = wrong.take().or(Some((item.to_model_value(), element)));
                 }
                 match mark.level {
                     UNSEEN => mark.level = level,
@@ -304,8 +310,8 @@ impl<'a> Chain<'a> {
                 // No add can explain a duplicate, but a counterexample must include either all or
                 // none of a value's operations.
                 let adds = element.map_or(&[][..], |element| &self.adds[element as usize]);
-                return Err(Refuted {
-                    spans: adds.iter().filter_map(by_then).chain([span]).collect(),
+                return Err(SetConflict {
+                    spans: adds.iter().filter_map(truncate).chain([span]).collect(),
                     values: vec![value],
                 });
             }
@@ -313,10 +319,10 @@ impl<'a> Chain<'a> {
             // tests inclusion.
             match levels.last_mut() {
                 Some(last) if known < last.size => {
-                    return Err(self.fork(last.reads[0], span, &by_then));
+                    return Err(self.incomparable_reads(last.reads[0], span, &truncate));
                 }
                 Some(last) if read.size == last.size => last.reads.push(span),
-                _ => levels.push(Level { size: read.size, reads: vec![span] }),
+                _ => levels.push(ReadLevel { size: read.size, reads: vec![span] }),
             }
         }
         for (element, mark) in elements.iter_mut().zip(&marks) {
@@ -324,14 +330,21 @@ impl<'a> Chain<'a> {
                 element.level = mark.level as usize;
             }
         }
-        Placing { chain: self, elements, levels, by_then: &by_then }.order()
+        ChainScheduler { chain: self, elements, levels, truncate: &truncate }.linearize()
     }
 
     /// Builds the conflict for two reads that each contain an element the other lacks.
-    fn fork(&self, one: Span, other: Span, by_then: &dyn Fn(&Span) -> Option<Span>) -> Refuted {
-        let items = |read: Span| {
+    fn incomparable_reads(
+        &self,
+        one: OperationSpan,
+        other: OperationSpan,
+        truncate: &dyn Fn(&OperationSpan) -> Option<OperationSpan>,
+    ) -> SetConflict {
+        let items = |read: OperationSpan| {
             let mut items = Vec::new();
-            let _ = each_item(&self.answer(read.place), |item| items.extend(self.element(item)));
+            let _ = for_each_element(&self.read_result(read.index), |item| {
+                items.extend(self.element_id(item))
+            });
             items.sort_unstable();
             items
         };
@@ -342,25 +355,26 @@ impl<'a> Chain<'a> {
         let elements: Vec<u32> =
             only(&of_one, &of_other).into_iter().chain(only(&of_other, &of_one)).collect();
         let adds =
-            elements.iter().flat_map(|&element| &self.adds[element as usize]).filter_map(by_then);
-        Refuted {
+            elements.iter().flat_map(|&element| &self.adds[element as usize]).filter_map(truncate);
+        SetConflict {
             spans: adds.chain([one, other]).collect(),
-            values: elements.iter().map(|&element| self.value(element)).collect(),
+            values: elements.iter().map(|&element| self.element_value(element)).collect(),
         }
     }
 }
 
-struct Placing<'c, 'a> {
-    chain: &'c Chain<'a>,
-    elements: Vec<Option<Element>>,
-    levels: Vec<Level>,
-    by_then: &'c dyn Fn(&Span) -> Option<Span>,
+struct ChainScheduler<'c, 'a> {
+    chain: &'c GrowOnlySet<'a>,
+    elements: Vec<Option<ElementConstraint>>,
+    levels: Vec<ReadLevel>,
+    truncate: &'c dyn Fn(&OperationSpan) -> Option<OperationSpan>,
 }
 
-impl Placing<'_, '_> {
-    fn order(&self) -> Result<Vec<usize>, Refuted> {
-        let mut by_level: Vec<Vec<(What, Moment)>> = vec![Vec::new(); self.levels.len() + 1];
-        for (element, place) in self.elements.iter().zip(0..) {
+impl ChainScheduler<'_, '_> {
+    fn linearize(&self) -> Result<Vec<usize>, SetConflict> {
+        let mut by_level: Vec<Vec<(ChainEntry, EffectInterval)>> =
+            vec![Vec::new(); self.levels.len() + 1];
+        for (element, id) in self.elements.iter().zip(0..) {
             let Some(element) = element else { continue };
             // An unobserved element goes after all levels, if its add is required.
             let level = if element.is_required {
@@ -369,46 +383,54 @@ impl Placing<'_, '_> {
                 element.level
             };
             if let Some(added) = by_level.get_mut(level) {
-                added.push((What::Element(place), element.moment));
+                added.push((ChainEntry::Element(id), element.interval));
             }
         }
         // Entries are (time, step of the chain, operation index).
         let mut order: Vec<(i64, usize, u32)> = Vec::new();
-        let mut latest: (i64, Option<(What, Span)>) = (i64::MIN, None);
+        let mut latest: (i64, Option<(ChainEntry, OperationSpan)>) = (i64::MIN, None);
         for (level, added) in by_level.into_iter().enumerate() {
             let read = self.levels.get(level).map_or(&[][..], |level| &level.reads);
-            let read = read.iter().map(|&read| (What::Read(read, level), Moment::of(read)));
+            let read = read
+                .iter()
+                .map(|&read| (ChainEntry::Read(read, level), EffectInterval::from_span(read)));
             for (step, group) in [(2 * level, added), (2 * level + 1, read.collect())] {
                 let mut next = latest;
-                for (what, moment) in group {
-                    let at_ns = moment.low.max(latest.0);
-                    if at_ns > moment.high {
-                        return Err(self.refuted(latest.1, what, moment.high_span));
+                for (entry, interval) in group {
+                    let at_ns = interval.low.max(latest.0);
+                    if at_ns > interval.high {
+                        return Err(self.conflict(latest.1, entry, interval.high_span));
                     }
-                    self.put(&mut order, what, at_ns, step);
+                    self.push_entry(&mut order, entry, at_ns, step);
                     if at_ns > next.0 || next.1.is_none() {
-                        next = (at_ns, Some((what, moment.low_span)));
+                        next = (at_ns, Some((entry, interval.low_span)));
                     }
                 }
                 latest = next;
             }
         }
         order.sort_by_key(|&(at_ns, step, _)| (at_ns, step));
-        Ok(order.into_iter().map(|(.., place)| place as usize).collect())
+        Ok(order.into_iter().map(|(.., id)| id as usize).collect())
     }
 
-    fn adds(&self, element: u32) -> impl Iterator<Item = Span> {
-        self.chain.adds[element as usize].iter().filter_map(self.by_then)
+    fn adds(&self, element: u32) -> impl Iterator<Item = OperationSpan> {
+        self.chain.adds[element as usize].iter().filter_map(self.truncate)
     }
 
-    fn put(&self, order: &mut Vec<(i64, usize, u32)>, what: What, at_ns: i64, step: usize) {
-        match what {
-            What::Read(read, _) => order.push((at_ns, step, read.place)),
-            What::Element(element) => {
+    fn push_entry(
+        &self,
+        order: &mut Vec<(i64, usize, u32)>,
+        entry: ChainEntry,
+        at_ns: i64,
+        step: usize,
+    ) {
+        match entry {
+            ChainEntry::Read(read, _) => order.push((at_ns, step, read.index)),
+            ChainEntry::Element(element) => {
                 let mut adds = self.adds(element);
-                order.extend(adds.next().map(|first| (at_ns, step, first.place)));
+                order.extend(adds.next().map(|first| (at_ns, step, first.index)));
                 let others = adds.filter(|add| add.returned_ns != NEVER);
-                order.extend(others.map(|add| (at_ns.max(add.invoked_ns), step, add.place)));
+                order.extend(others.map(|add| (at_ns.max(add.invoked_ns), step, add.index)));
             }
         }
     }
@@ -419,32 +441,37 @@ impl Placing<'_, '_> {
 
     /// Builds the conflict in which `late` must precede `entry` but began after it returned. For
     /// two elements, adds a read that separates them; for two reads, an element.
-    fn refuted(&self, late: Option<(What, Span)>, what: What, returned: Span) -> Refuted {
+    fn conflict(
+        &self,
+        late: Option<(ChainEntry, OperationSpan)>,
+        entry: ChainEntry,
+        returned: OperationSpan,
+    ) -> SetConflict {
         let mut spans = vec![returned];
         let mut elements = Vec::new();
-        match (late.map(|(late, _)| late), what) {
-            (Some(What::Element(before)), What::Element(after)) => {
+        match (late.map(|(late, _)| late), entry) {
+            (Some(ChainEntry::Element(before)), ChainEntry::Element(after)) => {
                 elements.extend([before, after]);
                 spans.push(self.levels[self.level(before)].reads[0]);
             }
-            (Some(What::Read(before, from)), What::Read(after, to)) => {
+            (Some(ChainEntry::Read(before, from)), ChainEntry::Read(after, to)) => {
                 let is_between = |&element: &u32| (from + 1..=to).contains(&self.level(element));
                 elements.extend((0..self.elements.len() as u32).find(is_between));
                 spans.extend([before, after]);
             }
-            (late, what) => {
-                for what in late.into_iter().chain([what]) {
-                    match what {
-                        What::Element(element) => elements.push(element),
-                        What::Read(read, _) => spans.push(read),
+            (late, entry) => {
+                for entry in late.into_iter().chain([entry]) {
+                    match entry {
+                        ChainEntry::Element(element) => elements.push(element),
+                        ChainEntry::Read(read, _) => spans.push(read),
                     }
                 }
             }
         }
         spans.extend(elements.iter().flat_map(|&element| self.adds(element)));
-        Refuted {
+        SetConflict {
             spans,
-            values: elements.into_iter().map(|element| self.chain.value(element)).collect(),
+            values: elements.into_iter().map(|element| self.chain.element_value(element)).collect(),
         }
     }
 }

@@ -13,13 +13,14 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::problem::meaning;
+use super::problem::model_op;
 use super::verify::claims;
-use super::{ModelChoice, Refusal};
+use super::{ModelChoice, Refutation};
 use crate::history::History;
 use crate::history::interval::interval;
 use crate::model::{
-    Call, Counter, CounterOp, Model, Mutex, MutexOp, Queue, QueueOp, Set, SetOp, Value,
+    CounterModel, CounterOp, Model, ModelCall, ModelValue, MutexModel, MutexOp, QueueModel,
+    QueueOp, SetModel, SetOp,
 };
 use crate::sorting::LightSort as _;
 
@@ -27,7 +28,7 @@ use crate::sorting::LightSort as _;
 /// [`History::operations`], and values are JSON text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Claim {
+pub enum ViolationClaim {
     /// A value was dequeued more often than enqueues of it had begun when the dequeues returned.
     DequeuedTooOften {
         /// The dequeues that returned the value.
@@ -113,8 +114,8 @@ pub enum Claim {
 
 /// A model operation with its history index and real-time interval.
 #[derive(Debug, Clone)]
-pub(super) struct Seen<Op> {
-    pub(super) place: usize,
+pub(super) struct TimedModelOp<Op> {
+    pub(super) index: usize,
     pub(super) op: Op,
     pub(super) invoked_ns: i64,
     /// [`NEVER`](crate::history::interval::NEVER) if it need not have happened.
@@ -122,79 +123,86 @@ pub(super) struct Seen<Op> {
 }
 
 /// Returns the operations at `indices` that are relevant to `model`.
-pub(super) fn seen<'a, M: Model>(
+pub(super) fn model_ops<'a, M: Model>(
     history: &'a History,
     model: &'a M,
-    places: impl IntoIterator<Item = usize> + 'a,
-) -> impl Iterator<Item = Seen<M::Op>> + 'a {
-    places.into_iter().filter_map(move |place| {
-        let operation = history.operations.get(place)?;
-        let op = meaning(model, &Call::of(history, operation)).ok().flatten()?;
+    indices: impl IntoIterator<Item = usize> + 'a,
+) -> impl Iterator<Item = TimedModelOp<M::Op>> + 'a {
+    indices.into_iter().filter_map(move |index| {
+        let operation = history.operations.get(index)?;
+        let op = model_op(model, &ModelCall::from_operation(history, operation)).ok().flatten()?;
         let (invoked_ns, returned_ns) = interval(history, operation);
-        Some(Seen { place, op, invoked_ns, returned_ns })
+        Some(TimedModelOp { index, op, invoked_ns, returned_ns })
     })
 }
 
-impl Claim {
+impl ViolationClaim {
     /// Returns the indices of the operations that the claim cites.
     pub fn operations(&self) -> Vec<usize> {
         match *self {
-            Claim::DequeuedTooOften { ref dequeues } => dequeues.clone(),
-            Claim::OutOfOrder { first, second, taken } => vec![first, second, taken],
-            Claim::NotEmpty { empty, ref there } => [&[empty], &there[..]].concat(),
-            Claim::NeverAdded { read, .. }
-            | Claim::ListedTwice { read, .. }
-            | Claim::OutOfBounds { read } => vec![read],
-            Claim::Missing { read, known, .. } => vec![read, known],
-            Claim::Overtaken { read, first, .. } => vec![read, first],
-            Claim::Forked { one, other, .. } => vec![one, other],
-            Claim::Unbalanced { first, last } => first.into_iter().chain([last]).collect(),
+            ViolationClaim::DequeuedTooOften { ref dequeues } => dequeues.clone(),
+            ViolationClaim::OutOfOrder { first, second, taken } => vec![first, second, taken],
+            ViolationClaim::NotEmpty { empty, ref there } => [&[empty], &there[..]].concat(),
+            ViolationClaim::NeverAdded { read, .. }
+            | ViolationClaim::ListedTwice { read, .. }
+            | ViolationClaim::OutOfBounds { read } => vec![read],
+            ViolationClaim::Missing { read, known, .. } => vec![read, known],
+            ViolationClaim::Overtaken { read, first, .. } => vec![read, first],
+            ViolationClaim::Forked { one, other, .. } => vec![one, other],
+            ViolationClaim::Unbalanced { first, last } => first.into_iter().chain([last]).collect(),
         }
     }
 
     /// Finds a claim that explains `refutation` for the object with the operations at `indices`.
-    pub fn of(
+    pub fn find(
         history: &History,
         choice: ModelChoice,
-        places: &[u32],
-        refusal: &Refusal,
-    ) -> Option<Claim> {
+        indices: &[u32],
+        refutation: &Refutation,
+    ) -> Option<ViolationClaim> {
         // A claim cites few operations, so a window that could not be shrunk is not worth
         // searching.
-        if refusal.window.len() > WINDOW_MAX
+        if refutation.window.len() > WINDOW_MAX
             && !matches!(choice, ModelChoice::Counter | ModelChoice::Mutex)
         {
             return None;
         }
-        let all = || places.iter().map(|&place| place as usize);
-        let window: BTreeSet<usize> = refusal.window.iter().copied().collect();
+        let all = || indices.iter().map(|&index| index as usize);
+        let window: BTreeSet<usize> = refutation.window.iter().copied().collect();
         match choice {
             ModelChoice::Queue => {
-                let items: Vec<_> = seen(history, &Queue, all()).collect();
-                let claims = of_queue(&within(&items, &window));
-                claims.into_iter().find(|claim| claims::queue(&items, claim) == Some(true))
+                let items: Vec<_> = model_ops(history, &QueueModel, all()).collect();
+                let claims = queue_candidates(&ops_in_window(&items, &window));
+                claims
+                    .into_iter()
+                    .find(|claim| claims::queue_claim_holds(&items, claim) == Some(true))
             }
             ModelChoice::Set => {
-                let items: Vec<_> = seen(history, &Set, all()).collect();
-                let claims =
-                    of_set(&within(&items, &window), refusal.values.as_deref().unwrap_or_default());
-                claims.into_iter().find(|claim| claims::set(&items, claim) == Some(true))
+                let items: Vec<_> = model_ops(history, &SetModel, all()).collect();
+                let claims = set_candidates(
+                    &ops_in_window(&items, &window),
+                    refutation.values.as_deref().unwrap_or_default(),
+                );
+                claims
+                    .into_iter()
+                    .find(|claim| claims::set_claim_holds(&items, claim) == Some(true))
             }
             ModelChoice::Counter => {
-                let items: Vec<_> = seen(history, &Counter, all()).collect();
-                let mut reads = within(&items, &window);
+                let items: Vec<_> = model_ops(history, &CounterModel, all()).collect();
+                let mut reads = ops_in_window(&items, &window);
                 reads.retain(|item| matches!(item.op, CounterOp::Read(_)));
-                let mut reads = reads.into_iter().take(READS_MAX).map(|read| read.place);
-                let read = reads.find(|&read| claims::counter(&items, read) == Some(true))?;
-                Some(Claim::OutOfBounds { read })
+                let mut reads = reads.into_iter().take(READS_MAX).map(|read| read.index);
+                let read = reads
+                    .find(|&read| claims::is_read_out_of_bounds(&items, read) == Some(true))?;
+                Some(ViolationClaim::OutOfBounds { read })
             }
             ModelChoice::Mutex => {
-                let items: Vec<_> = seen(history, &Mutex, all()).collect();
-                let last = refusal.stuck;
-                let mut firsts = starts(&items, last).into_iter();
-                let first =
-                    firsts.find(|&first| claims::mutex(&items, first, last) == Some(true))?;
-                Some(Claim::Unbalanced { first, last })
+                let items: Vec<_> = model_ops(history, &MutexModel, all()).collect();
+                let last = refutation.stuck;
+                let mut firsts = unbalanced_span_starts(&items, last).into_iter();
+                let first = firsts
+                    .find(|&first| claims::is_lock_unbalanced(&items, first, last) == Some(true))?;
+                Some(ViolationClaim::Unbalanced { first, last })
             }
             _ => None,
         }
@@ -203,21 +211,29 @@ impl Claim {
 
 /// Returns every candidate claim about an object, true or false.
 #[cfg(test)]
-pub(super) fn conceivable(history: &History, choice: ModelChoice, places: &[u32]) -> Vec<Claim> {
-    let all = || places.iter().map(|&place| place as usize);
+pub(super) fn all_candidate_claims(
+    history: &History,
+    choice: ModelChoice,
+    indices: &[u32],
+) -> Vec<ViolationClaim> {
+    let all = || indices.iter().map(|&index| index as usize);
     match choice {
-        ModelChoice::Queue => of_queue(&seen(history, &Queue, all()).collect::<Vec<_>>()),
-        ModelChoice::Set => {
-            let items: Vec<_> = seen(history, &Set, all()).collect();
-            let values: BTreeSet<Value> =
-                items.iter().flat_map(|item| Set.values(&item.op)).collect();
-            of_set(&items, &values.into_iter().collect::<Vec<_>>())
+        ModelChoice::Queue => {
+            queue_candidates(&model_ops(history, &QueueModel, all()).collect::<Vec<_>>())
         }
-        ModelChoice::Counter => all().map(|read| Claim::OutOfBounds { read }).collect(),
+        ModelChoice::Set => {
+            let items: Vec<_> = model_ops(history, &SetModel, all()).collect();
+            let values: BTreeSet<ModelValue> =
+                items.iter().flat_map(|item| SetModel.values(&item.op)).collect();
+            set_candidates(&items, &values.into_iter().collect::<Vec<_>>())
+        }
+        ModelChoice::Counter => all().map(|read| ViolationClaim::OutOfBounds { read }).collect(),
         ModelChoice::Mutex => {
             let firsts = || all().map(Some).chain([None]);
             all()
-                .flat_map(|last| firsts().map(move |first| Claim::Unbalanced { first, last }))
+                .flat_map(|last| {
+                    firsts().map(move |first| ViolationClaim::Unbalanced { first, last })
+                })
                 .collect()
         }
         _ => Vec::new(),
@@ -230,57 +246,65 @@ const WINDOW_MAX: usize = 200;
 /// Maximum number of counter reads to try. A small window has one or two.
 const READS_MAX: usize = 20;
 
-fn within<Op: Clone>(items: &[Seen<Op>], window: &BTreeSet<usize>) -> Vec<Seen<Op>> {
-    items.iter().filter(|item| window.contains(&item.place)).cloned().collect()
+fn ops_in_window<Op: Clone>(
+    items: &[TimedModelOp<Op>],
+    window: &BTreeSet<usize>,
+) -> Vec<TimedModelOp<Op>> {
+    items.iter().filter(|item| window.contains(&item.index)).cloned().collect()
 }
 
-fn dequeued(op: &QueueOp) -> Option<&Value> {
+fn dequeued_value(op: &QueueOp) -> Option<&ModelValue> {
     match op {
         QueueOp::Dequeue(value) => Some(value),
         _ => None,
     }
 }
 
-fn of_queue(items: &[Seen<QueueOp>]) -> Vec<Claim> {
+fn queue_candidates(items: &[TimedModelOp<QueueOp>]) -> Vec<ViolationClaim> {
     let enqueues = || items.iter().filter(|item| matches!(item.op, QueueOp::Enqueue(_)));
     let mut claims = Vec::new();
     for item in items {
-        let same: Vec<&Seen<QueueOp>> = items.iter().filter(|other| other.op == item.op).collect();
-        if dequeued(&item.op).is_some() {
+        let same: Vec<&TimedModelOp<QueueOp>> =
+            items.iter().filter(|other| other.op == item.op).collect();
+        if dequeued_value(&item.op).is_some() {
             // Prefer the smallest claim: a premature dequeue is a violation by itself.
-            claims.push(Claim::DequeuedTooOften { dequeues: vec![item.place] });
-            let dequeues = same.iter().map(|other| other.place).collect();
-            claims.extend((same.len() > 1).then_some(Claim::DequeuedTooOften { dequeues }));
+            claims.push(ViolationClaim::DequeuedTooOften { dequeues: vec![item.index] });
+            let dequeues = same.iter().map(|other| other.index).collect();
+            claims
+                .extend((same.len() > 1).then_some(ViolationClaim::DequeuedTooOften { dequeues }));
         }
     }
     claims.light_sort_by_key(
-        |claim| matches!(claim, Claim::DequeuedTooOften { dequeues } if dequeues.len() > 1),
+        |claim| matches!(claim, ViolationClaim::DequeuedTooOften { dequeues } if dequeues.len() > 1),
     );
     for first in enqueues() {
         for second in enqueues().filter(|second| second.invoked_ns > first.returned_ns) {
-            let taken = items.iter().filter(|item| match (dequeued(&item.op), &second.op) {
+            let taken = items.iter().filter(|item| match (dequeued_value(&item.op), &second.op) {
                 (Some(taken), QueueOp::Enqueue(value)) => taken == value,
                 _ => false,
             });
-            claims.extend(taken.map(|taken| Claim::OutOfOrder {
-                first: first.place,
-                second: second.place,
-                taken: taken.place,
+            claims.extend(taken.map(|taken| ViolationClaim::OutOfOrder {
+                first: first.index,
+                second: second.index,
+                taken: taken.index,
             }));
         }
     }
     for empty in items.iter().filter(|item| item.op == QueueOp::Empty) {
-        claims.extend(never_empty(items, empty));
+        claims.extend(not_empty_claim(items, empty));
     }
     claims
 }
 
 /// Builds a `NotEmpty` claim if, according to `items`, the queue held some value throughout
 /// `empty`.
-fn never_empty(items: &[Seen<QueueOp>], empty: &Seen<QueueOp>) -> Option<Claim> {
-    let left_ns = |enqueue: &Seen<QueueOp>| {
+fn not_empty_claim(
+    items: &[TimedModelOp<QueueOp>],
+    empty: &TimedModelOp<QueueOp>,
+) -> Option<ViolationClaim> {
+    let earliest_dequeue_ns = |enqueue: &TimedModelOp<QueueOp>| {
         let QueueOp::Enqueue(value) = &enqueue.op else { return i64::MIN };
-        let dequeues = items.iter().filter(|item| dequeued(&item.op) == Some(value));
+        let dequeues = items.iter().filter(|item| dequeued_value(&item.op) == Some(value));
         dequeues.map(|item| item.invoked_ns).min().unwrap_or(i64::MAX)
     };
     let mut there = Vec::new();
@@ -289,50 +313,52 @@ fn never_empty(items: &[Seen<QueueOp>], empty: &Seen<QueueOp>) -> Option<Claim> 
         let next = items
             .iter()
             .filter(|item| item.returned_ns < at_ns)
-            .max_by_key(|item| left_ns(item))?;
-        if left_ns(next) <= at_ns {
+            .max_by_key(|item| earliest_dequeue_ns(item))?;
+        if earliest_dequeue_ns(next) <= at_ns {
             return None;
         }
-        at_ns = left_ns(next);
-        there.push(next.place);
+        at_ns = earliest_dequeue_ns(next);
+        there.push(next.index);
     }
-    Some(Claim::NotEmpty { empty: empty.place, there })
+    Some(ViolationClaim::NotEmpty { empty: empty.index, there })
 }
 
 /// Returns whether `op` observed `value` as present, or `None` if it gives no information.
-pub(super) fn tells(op: &SetOp, value: &Value) -> Option<bool> {
+pub(super) fn observed_membership(op: &SetOp, value: &ModelValue) -> Option<bool> {
     match op {
         SetOp::Read(values) => Some(values.contains(value)),
-        SetOp::Contains(of, there) if of == value => Some(*there),
+        SetOp::Contains(element, is_present) if element == value => Some(*is_present),
         _ => None,
     }
 }
 
-fn of_set(items: &[Seen<SetOp>], values: &[Value]) -> Vec<Claim> {
+fn set_candidates(items: &[TimedModelOp<SetOp>], values: &[ModelValue]) -> Vec<ViolationClaim> {
     let mut claims = Vec::new();
     let reads =
         || items.iter().filter(|item| matches!(item.op, SetOp::Read(_) | SetOp::Contains(..)));
     for item in items {
         if let SetOp::Twice(value) = &item.op {
-            let (read, value) = (item.place, value.to_string());
-            claims.push(Claim::ListedTwice { read, value });
+            let (read, value) = (item.index, value.to_string());
+            claims.push(ViolationClaim::ListedTwice { read, value });
         }
     }
     for value in values {
         for read in reads() {
-            match tells(&read.op, value) {
-                Some(true) => {
-                    claims.push(Claim::NeverAdded { read: read.place, value: value.to_string() })
-                }
+            match observed_membership(&read.op, value) {
+                Some(true) => claims.push(ViolationClaim::NeverAdded {
+                    read: read.index,
+                    value: value.to_string(),
+                }),
                 Some(false) => {
                     // An add is clearer evidence than a read, so list adds first.
                     let adds = items.iter().filter(|item| item.op == SetOp::Add(value.clone()));
-                    let knows =
-                        adds.chain(reads().filter(|item| tells(&item.op, value) == Some(true)));
+                    let knows = adds.chain(
+                        reads().filter(|item| observed_membership(&item.op, value) == Some(true)),
+                    );
                     claims.extend(knows.filter(|known| known.returned_ns < read.invoked_ns).map(
-                        |known| Claim::Missing {
-                            read: read.place,
-                            known: known.place,
+                        |known| ViolationClaim::Missing {
+                            read: read.index,
+                            known: known.index,
                             value: value.to_string(),
                         },
                     ));
@@ -341,33 +367,38 @@ fn of_set(items: &[Seen<SetOp>], values: &[Value]) -> Vec<Claim> {
             }
         }
     }
-    claims.extend(of_two_values(items, values));
+    claims.extend(value_pair_candidates(items, values));
     claims
 }
 
-fn of_two_values(items: &[Seen<SetOp>], values: &[Value]) -> Vec<Claim> {
+fn value_pair_candidates(
+    items: &[TimedModelOp<SetOp>],
+    values: &[ModelValue],
+) -> Vec<ViolationClaim> {
     let mut claims = Vec::new();
-    let reads: Vec<&Seen<SetOp>> =
+    let reads: Vec<&TimedModelOp<SetOp>> =
         items.iter().filter(|item| matches!(item.op, SetOp::Read(_))).collect();
     for lacks in values {
         for saw in values {
-            let split = |read: &Seen<SetOp>| {
-                tells(&read.op, lacks) == Some(false) && tells(&read.op, saw) == Some(true)
+            let split = |read: &TimedModelOp<SetOp>| {
+                observed_membership(&read.op, lacks) == Some(false)
+                    && observed_membership(&read.op, saw) == Some(true)
             };
             for read in reads.iter().filter(|read| split(read)) {
                 let adds = items.iter().filter(|item| item.op == SetOp::Add(lacks.clone()));
-                claims.extend(adds.map(|add| Claim::Overtaken {
-                    read: read.place,
-                    first: add.place,
+                claims.extend(adds.map(|add| ViolationClaim::Overtaken {
+                    read: read.index,
+                    first: add.index,
                     lacks: lacks.to_string(),
                     saw: saw.to_string(),
                 }));
-                let other = |other: &&&Seen<SetOp>| {
-                    tells(&other.op, lacks) == Some(true) && tells(&other.op, saw) == Some(false)
+                let other = |other: &&&TimedModelOp<SetOp>| {
+                    observed_membership(&other.op, lacks) == Some(true)
+                        && observed_membership(&other.op, saw) == Some(false)
                 };
-                claims.extend(reads.iter().filter(other).map(|other| Claim::Forked {
-                    one: read.place,
-                    other: other.place,
+                claims.extend(reads.iter().filter(other).map(|other| ViolationClaim::Forked {
+                    one: read.index,
+                    other: other.index,
                     only_one: saw.to_string(),
                     only_other: lacks.to_string(),
                 }));
@@ -379,26 +410,26 @@ fn of_two_values(items: &[Seen<SetOp>], values: &[Value]) -> Vec<Claim> {
 
 /// Returns the candidate starts of an unbalanced span that ends when `stuck` returns: the latest
 /// possible one, then the start of the history.
-fn starts(items: &[Seen<MutexOp>], stuck: usize) -> Vec<Option<usize>> {
-    let Some(last) = items.iter().find(|item| item.place == stuck) else {
+fn unbalanced_span_starts(items: &[TimedModelOp<MutexOp>], stuck: usize) -> Vec<Option<usize>> {
+    let Some(last) = items.iter().find(|item| item.index == stuck) else {
         return Vec::new();
     };
-    let mut done: Vec<&Seen<MutexOp>> = items
+    let mut done: Vec<&TimedModelOp<MutexOp>> = items
         .iter()
         .filter(|item| item.op == last.op && item.returned_ns <= last.returned_ns)
         .collect();
-    done.light_sort_by_key(|item| std::cmp::Reverse((item.invoked_ns, item.place)));
+    done.light_sort_by_key(|item| std::cmp::Reverse((item.invoked_ns, item.index)));
     let mut others: Vec<i64> = items
         .iter()
         .filter(|item| item.op != last.op && item.invoked_ns <= last.returned_ns)
         .map(|item| item.returned_ns)
         .collect();
     others.sort_unstable();
-    let is_too_many = |(index, first): &(usize, &&Seen<MutexOp>)| {
+    let is_too_many = |(index, first): &(usize, &&TimedModelOp<MutexOp>)| {
         let overlapping =
             others.len() - others.partition_point(|&returned_ns| returned_ns < first.invoked_ns);
         index + 1 >= overlapping + 2
     };
-    let shortest = done.iter().enumerate().find(is_too_many).map(|(_, first)| first.place);
+    let shortest = done.iter().enumerate().find(is_too_many).map(|(_, first)| first.index);
     shortest.map(Some).into_iter().chain([None]).collect()
 }

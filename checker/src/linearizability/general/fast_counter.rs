@@ -5,77 +5,83 @@
 //! 5, no read can return 3. Jepsen's `counter` checker stops here and accepts that read; Squall
 //! goes on to search.
 
-use super::fast::Fast;
-use super::problem::Problem;
+use super::fast::FastResult;
+use super::problem::SearchProblem;
 use crate::model::CounterOp;
 
-pub(super) fn decide(problem: &Problem<CounterOp>) -> Fast {
-    let mut begun: Vec<(i64, i128)> = Vec::new();
-    let mut done: Vec<(i64, i128)> = Vec::new();
+pub(super) fn check_bounds(problem: &SearchProblem<CounterOp>) -> FastResult {
+    let mut invoked: Vec<(i64, i128)> = Vec::new();
+    let mut completed: Vec<(i64, i128)> = Vec::new();
     let mut reads = Vec::new();
     for (number, item) in (0..).zip(&problem.items) {
         match *problem.op(number) {
             CounterOp::Add(amount) => {
-                begun.push((item.invoked_ns, amount.into()));
+                invoked.push((item.invoked_ns, amount.into()));
                 if item.is_required() {
-                    done.push((item.returned_ns, amount.into()));
+                    completed.push((item.returned_ns, amount.into()));
                 }
             }
-            CounterOp::Read(seen) if item.is_required() => reads.push((number, seen)),
+            CounterOp::Read(observed) if item.is_required() => reads.push((number, observed)),
             CounterOp::Read(_) => {}
         }
     }
-    let (begun, done) = (Sums::of(begun), Sums::of(done));
-    for (read, seen) in reads {
+    let (invoked, completed) = (RunningSums::new(invoked), RunningSums::new(completed));
+    for (read, observed) in reads {
         let item = problem.items[read as usize];
-        let (done, begun) = (done.before(item.invoked_ns), begun.until(item.returned_ns));
-        if (done.added + begun.taken..=begun.added + done.taken).contains(&seen) {
+        let (completed, invoked) =
+            (completed.sum_before(item.invoked_ns), invoked.sum_through(item.returned_ns));
+        if (completed.positive + invoked.negative..=invoked.positive + completed.negative)
+            .contains(&observed)
+        {
             continue;
         }
-        let concerned = |number: &u32| {
-            let of = problem.items[*number as usize];
+        let is_involved = |number: &u32| {
+            let other = problem.items[*number as usize];
             *number == read
                 || (matches!(problem.op(*number), CounterOp::Add(_))
-                    && of.invoked_ns <= item.returned_ns)
+                    && other.invoked_ns <= item.returned_ns)
         };
-        return Fast::Refuted {
-            items: (0..problem.items.len() as u32).filter(concerned).collect(),
+        return FastResult::Refuted {
+            items: (0..problem.items.len() as u32).filter(is_involved).collect(),
             values: Vec::new(),
         };
     }
-    Fast::Open
+    FastResult::Unknown
 }
 
 /// A sum of adds, split into its positive and negative parts.
 #[derive(Clone, Copy, Default)]
-struct Sum {
-    added: i128,
-    taken: i128,
+struct SignedSum {
+    positive: i128,
+    negative: i128,
 }
 
 /// Prefix sums of amounts, sorted by time.
-struct Sums(Vec<(i64, Sum)>);
+struct RunningSums(Vec<(i64, SignedSum)>);
 
-impl Sums {
-    fn of(mut amounts: Vec<(i64, i128)>) -> Sums {
+impl RunningSums {
+    fn new(mut amounts: Vec<(i64, i128)>) -> RunningSums {
         amounts.sort_unstable();
-        let mut sum = Sum::default();
+        let mut sum = SignedSum::default();
         let running = amounts.into_iter().map(|(at_ns, amount)| {
-            sum = Sum { added: sum.added + amount.max(0), taken: sum.taken + amount.min(0) };
+            sum = SignedSum {
+                positive: sum.positive + amount.max(0),
+                negative: sum.negative + amount.min(0),
+            };
             (at_ns, sum)
         });
-        Sums(running.collect())
+        RunningSums(running.collect())
     }
 
-    fn first(&self, count: usize) -> Sum {
-        count.checked_sub(1).map_or_else(Sum::default, |last| self.0[last].1)
+    fn sum_of_first(&self, count: usize) -> SignedSum {
+        count.checked_sub(1).map_or_else(SignedSum::default, |last| self.0[last].1)
     }
 
-    fn before(&self, time_ns: i64) -> Sum {
-        self.first(self.0.partition_point(|&(at_ns, _)| at_ns < time_ns))
+    fn sum_before(&self, time_ns: i64) -> SignedSum {
+        self.sum_of_first(self.0.partition_point(|&(at_ns, _)| at_ns < time_ns))
     }
 
-    fn until(&self, time_ns: i64) -> Sum {
-        self.first(self.0.partition_point(|&(at_ns, _)| at_ns <= time_ns))
+    fn sum_through(&self, time_ns: i64) -> SignedSum {
+        self.sum_of_first(self.0.partition_point(|&(at_ns, _)| at_ns <= time_ns))
     }
 }

@@ -21,79 +21,79 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use rustc_hash::FxHashMap;
 
-use super::fast::Fast;
-use super::problem::Problem;
+use super::fast::FastResult;
+use super::problem::SearchProblem;
 use crate::history::interval::NEVER;
-use crate::model::{QueueOp, Value};
+use crate::model::{ModelValue, QueueOp};
 
 /// The closed real-time interval of a queue operation, and its item index.
 #[derive(Debug, Clone, Copy)]
-struct Span {
+struct QueueSpan {
     begin: i64,
     end: i64,
     item: Option<u32>,
 }
 
 /// Placeholder dequeue, after all times, of a value that stays in the queue.
-const STAYS: Span = Span { begin: NEVER, end: NEVER, item: None };
+const NEVER_DEQUEUED: QueueSpan = QueueSpan { begin: NEVER, end: NEVER, item: None };
 
 /// A value with its unique enqueue and its dequeue.
 #[derive(Debug, Clone)]
-struct Element<'a> {
-    value: &'a Value,
-    enqueue: Span,
-    dequeue: Span,
+struct QueuedValue<'a> {
+    value: &'a ModelValue,
+    enqueue: QueueSpan,
+    dequeue: QueueSpan,
 }
 
-pub(super) fn decide(problem: &Problem<QueueOp>) -> Fast {
-    let mut queue = match Queue::of(problem) {
+pub(super) fn check_queue(problem: &SearchProblem<QueueOp>) -> FastResult {
+    let mut queue = match QueueHistory::new(problem) {
         Ok(queue) => queue,
-        Err(answer) => return answer,
+        Err(result) => return result,
     };
     // The values that indeterminate dequeues removed also determine when the queue was empty, so
     // such refutations are left to the search.
-    let tangled = !queue.unseen.is_empty() && !queue.empties.is_empty();
-    let refuted = queue.give_to_unseen().or_else(|| queue.out_of_order());
-    let moments = match refuted.map_or_else(|| queue.moments_of_empties(), Err) {
-        Ok(moments) => moments,
-        Err(_) if tangled => return Fast::Open,
+    let is_ambiguous = !queue.indeterminate_dequeues.is_empty() && !queue.empties.is_empty();
+    let refuted = queue.assign_indeterminate_dequeues().or_else(|| queue.find_fifo_violation());
+    let instants = match refuted.map_or_else(|| queue.linearize_empties(), Err) {
+        Ok(instants) => instants,
+        Err(_) if is_ambiguous => return FastResult::Unknown,
         Err(refuted) => return refuted,
     };
-    Fast::Order(queue.order(&moments))
+    FastResult::Order(queue.linearization(&instants))
 }
 
-struct Queue<'a> {
-    problem: &'a Problem<QueueOp>,
-    elements: Vec<Element<'a>>,
-    empties: Vec<Span>,
-    unseen: Vec<Span>,
+struct QueueHistory<'a> {
+    problem: &'a SearchProblem<QueueOp>,
+    elements: Vec<QueuedValue<'a>>,
+    empties: Vec<QueueSpan>,
+    indeterminate_dequeues: Vec<QueueSpan>,
 }
 
-impl<'a> Queue<'a> {
-    fn of(problem: &'a Problem<QueueOp>) -> Result<Queue<'a>, Fast> {
-        let span = |number: u32| Span {
+impl<'a> QueueHistory<'a> {
+    fn new(problem: &'a SearchProblem<QueueOp>) -> Result<QueueHistory<'a>, FastResult> {
+        let span = |number: u32| QueueSpan {
             begin: problem.items[number as usize].invoked_ns,
             end: problem.items[number as usize].returned_ns,
             item: Some(number),
         };
-        let mut enqueues: FxHashMap<&Value, Span> = FxHashMap::default();
-        let mut dequeues: FxHashMap<&Value, Span> = FxHashMap::default();
-        let mut in_order: Vec<&Value> = Vec::new();
-        let (mut empties, mut unseen) = (Vec::new(), Vec::new());
-        let mut twice = None;
+        let mut enqueues: FxHashMap<&ModelValue, QueueSpan> = FxHashMap::default();
+        let mut dequeues: FxHashMap<&ModelValue, QueueSpan> = FxHashMap::default();
+        let mut in_order: Vec<&ModelValue> = Vec::new();
+        let (mut empties, mut indeterminate_dequeues) = (Vec::new(), Vec::new());
+        let mut duplicate = None;
         for number in 0..problem.items.len() as u32 {
             let span = span(number);
             match problem.op(number) {
                 QueueOp::Enqueue(value) => {
                     if enqueues.insert(value, span).is_some() {
-                        return Err(Fast::Open);
+                        return Err(FastResult::Unknown);
                     }
                     in_order.push(value);
                 }
                 QueueOp::Dequeue(value) => match dequeues.get_mut(value) {
                     None => drop(dequeues.insert(value, span)),
                     Some(other) if other.end != NEVER && span.end != NEVER => {
-                        twice = twice.or(Some(value))
+                        duplicate = duplicate.or(Some(value))
                     }
                     // Prefer a required dequeue to an optional one.
                     Some(other) if other.end == NEVER && span.end != NEVER => *other = span,
@@ -101,14 +101,14 @@ impl<'a> Queue<'a> {
                 },
                 QueueOp::Empty if span.end != NEVER => empties.push(span),
                 QueueOp::Empty => {}
-                QueueOp::DequeueUnseen => unseen.push(span),
+                QueueOp::DequeueUnseen => indeterminate_dequeues.push(span),
             }
         }
-        let refuted = |value: &Value| Err(refuted(problem, vec![value.clone()], &[]));
-        if let Some(value) = twice {
+        let refuted = |value: &ModelValue| Err(refutation(problem, vec![value.clone()], &[]));
+        if let Some(value) = duplicate {
             return refuted(value);
         }
-        let phantom = |(value, dequeue): &(&&Value, &Span)| {
+        let phantom = |(value, dequeue): &(&&ModelValue, &QueueSpan)| {
             dequeue.end != NEVER && !enqueues.contains_key(*value)
         };
         if let Some((value, _)) =
@@ -119,7 +119,7 @@ impl<'a> Queue<'a> {
         let mut elements = Vec::new();
         for value in in_order {
             let enqueue = enqueues[value];
-            let dequeue = dequeues.get(value).copied().unwrap_or(STAYS);
+            let dequeue = dequeues.get(value).copied().unwrap_or(NEVER_DEQUEUED);
             if dequeue.end < enqueue.begin {
                 return refuted(value);
             }
@@ -127,52 +127,52 @@ impl<'a> Queue<'a> {
             if enqueue.end == NEVER && dequeue.end == NEVER {
                 continue;
             }
-            elements.push(Element { value, enqueue, dequeue });
+            elements.push(QueuedValue { value, enqueue, dequeue });
         }
-        Ok(Queue { problem, elements, empties, unseen })
+        Ok(QueueHistory { problem, elements, empties, indeterminate_dequeues })
     }
 
     /// Assigns indeterminate dequeues to values that block the FIFO order. Returns a refutation if
     /// too few began in time.
-    fn give_to_unseen(&mut self) -> Option<Fast> {
-        if self.unseen.is_empty() {
+    fn assign_indeterminate_dequeues(&mut self) -> Option<FastResult> {
+        if self.indeterminate_dequeues.is_empty() {
             return None;
         }
         // Dequeued values sorted by enqueue invocation, with the suffix minimum of their dequeue
         // returns.
         let mut after: Vec<(i64, i64, usize)> = (0..self.elements.len())
-            .filter(|&place| self.elements[place].dequeue.end != NEVER)
-            .map(|place| {
-                (self.elements[place].enqueue.begin, self.elements[place].dequeue.end, place)
+            .filter(|&index| self.elements[index].dequeue.end != NEVER)
+            .map(|index| {
+                (self.elements[index].enqueue.begin, self.elements[index].dequeue.end, index)
             })
             .collect();
         after.sort_unstable();
-        for place in (0..after.len().saturating_sub(1)).rev() {
-            if after[place + 1].1 < after[place].1 {
-                (after[place].1, after[place].2) = (after[place + 1].1, after[place + 1].2);
+        for index in (0..after.len().saturating_sub(1)).rev() {
+            if after[index + 1].1 < after[index].1 {
+                (after[index].1, after[index].2) = (after[index + 1].1, after[index + 1].2);
             }
         }
-        let mut in_the_way: Vec<(i64, usize, usize)> = Vec::new();
-        for (place, element) in self.elements.iter().enumerate() {
+        let mut blocking: Vec<(i64, usize, usize)> = Vec::new();
+        for (index, element) in self.elements.iter().enumerate() {
             let next = after.partition_point(|&(begin, ..)| begin <= element.enqueue.end);
             if element.dequeue.item.is_none()
-                && let Some(&(_, until_ns, because)) = after.get(next)
+                && let Some(&(_, until_ns, overtaker)) = after.get(next)
             {
-                in_the_way.push((until_ns, place, because));
+                blocking.push((until_ns, index, overtaker));
             }
         }
-        in_the_way.sort_unstable();
-        for rank in 0..in_the_way.len() {
-            let (until_ns, place, _) = in_the_way[rank];
-            match self.unseen.get(rank) {
-                Some(&unseen) if unseen.begin <= until_ns => self.elements[place].dequeue = unseen,
+        blocking.sort_unstable();
+        for rank in 0..blocking.len() {
+            let (until_ns, index, _) = blocking[rank];
+            match self.indeterminate_dequeues.get(rank) {
+                Some(&unseen) if unseen.begin <= until_ns => self.elements[index].dequeue = unseen,
                 _ => {
-                    let concerned = in_the_way[..=rank]
+                    let involved = blocking[..=rank]
                         .iter()
-                        .flat_map(|&(_, place, because)| [place, because]);
-                    let values: BTreeSet<Value> =
-                        concerned.map(|place| self.elements[place].value.clone()).collect();
-                    return Some(refuted(self.problem, values.into_iter().collect(), &[]));
+                        .flat_map(|&(_, index, overtaker)| [index, overtaker]);
+                    let values: BTreeSet<ModelValue> =
+                        involved.map(|index| self.elements[index].value.clone()).collect();
+                    return Some(refutation(self.problem, values.into_iter().collect(), &[]));
                 }
             }
         }
@@ -180,11 +180,11 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns a refutation if two values must each precede the other.
-    fn out_of_order(&self) -> Option<Fast> {
+    fn find_fifo_violation(&self) -> Option<FastResult> {
         let mut by_begin: Vec<usize> = (0..self.elements.len()).collect();
-        by_begin.sort_by_key(|&place| Reverse(self.elements[place].enqueue.begin));
+        by_begin.sort_by_key(|&index| Reverse(self.elements[index].enqueue.begin));
         let mut by_end = by_begin.clone();
-        by_end.sort_by_key(|&place| Reverse(self.elements[place].enqueue.end));
+        by_end.sort_by_key(|&index| Reverse(self.elements[index].enqueue.end));
         let mut later = by_begin.into_iter().peekable();
         // Among the values certainly enqueued after x, the one whose dequeue returned first.
         let mut first: Option<usize> = None;
@@ -200,16 +200,16 @@ impl<'a> Queue<'a> {
             if let Some(y) =
                 first.filter(|&y| self.elements[y].dequeue.end < self.elements[x].dequeue.begin)
             {
-                let values = [x, y].map(|place| self.elements[place].value.clone());
-                return Some(refuted(self.problem, values.to_vec(), &[]));
+                let values = [x, y].map(|index| self.elements[index].value.clone());
+                return Some(refutation(self.problem, values.to_vec(), &[]));
             }
         }
         None
     }
 
     /// Returns a linearization point for each `empty`, paired with its item, or else a refutation.
-    fn moments_of_empties(&self) -> Result<Vec<(i64, u32)>, Fast> {
-        let present = |element: &Element<'_>| (element.enqueue.end, element.dequeue.begin);
+    fn linearize_empties(&self) -> Result<Vec<(i64, u32)>, FastResult> {
+        let present = |element: &QueuedValue<'_>| (element.enqueue.end, element.dequeue.begin);
         let mut spans: Vec<(i64, i64)> =
             self.elements.iter().map(present).filter(|(begin, end)| begin < end).collect();
         spans.sort_unstable();
@@ -220,59 +220,58 @@ impl<'a> Queue<'a> {
                 _ => merged.push((begin, end)),
             }
         }
-        let mut moments = Vec::new();
+        let mut instants = Vec::new();
         for empty in &self.empties {
             let next = merged.partition_point(|&(begin, _)| begin < empty.begin);
             let covered =
                 next.checked_sub(1).map(|last| merged[last]).filter(|&(_, end)| end > empty.begin);
             let moment = covered.map_or(empty.begin, |(_, end)| end);
             if moment > empty.end {
-                return Err(self.never_empty(empty));
+                return Err(self.refute_empty(empty));
             }
-            moments.extend(empty.item.map(|item| (moment, item)));
+            instants.extend(empty.item.map(|item| (moment, item)));
         }
-        moments.sort_unstable();
-        Ok(moments)
+        instants.sort_unstable();
+        Ok(instants)
     }
 
     /// Refutes `empty` with a chain of values of which at least one was present at every instant.
-    fn never_empty(&self, empty: &Span) -> Fast {
+    fn refute_empty(&self, empty: &QueueSpan) -> FastResult {
         let mut at_ns = empty.begin;
         let mut values = Vec::new();
         while at_ns <= empty.end {
-            let there = self.elements.iter().filter(|element| element.enqueue.end < at_ns);
-            let Some(longest) = there
+            let present = self.elements.iter().filter(|element| element.enqueue.end < at_ns);
+            let Some(longest) = present
                 .max_by_key(|element| element.dequeue.begin)
                 .filter(|longest| longest.dequeue.begin > at_ns)
             else {
-                return Fast::Open;
+                return FastResult::Unknown;
             };
             values.push(longest.value.clone());
             at_ns = longest.dequeue.begin;
         }
         let empty: Vec<u32> = empty.item.into_iter().collect();
-        refuted(self.problem, values, &empty)
+        refutation(self.problem, values, &empty)
     }
 
     /// Builds the linearization, given the linearization point of each `empty`.
-    fn order(&self, empties: &[(i64, u32)]) -> Vec<u32> {
-        let mut moments: Vec<i64> = empties.iter().map(|&(moment, _)| moment).collect();
-        moments.dedup();
-        let mut groups: Vec<Vec<usize>> = vec![Vec::new(); moments.len() + 1];
-        for (place, element) in self.elements.iter().enumerate() {
+    fn linearization(&self, empties: &[(i64, u32)]) -> Vec<u32> {
+        let mut instants: Vec<i64> = empties.iter().map(|&(moment, _)| moment).collect();
+        instants.dedup();
+        let mut groups: Vec<Vec<usize>> = vec![Vec::new(); instants.len() + 1];
+        for (index, element) in self.elements.iter().enumerate() {
             let begun_ns = element.enqueue.begin.max(element.dequeue.begin);
-            groups[moments.partition_point(|&moment| moment < begun_ns)].push(place);
+            groups[instants.partition_point(|&moment| moment < begun_ns)].push(index);
         }
         let mut events: Vec<(i64, usize, u8, usize, u32)> = Vec::new();
         let (mut enqueued_ns, mut dequeued_ns) = (i64::MIN, i64::MIN);
         let mut taken = vec![false; self.elements.len()];
         for (epoch, group) in groups.iter().enumerate() {
-            if let Some(&base) = epoch.checked_sub(1).and_then(|last| moments.get(last)) {
+            if let Some(&base) = epoch.checked_sub(1).and_then(|last| instants.get(last)) {
                 (enqueued_ns, dequeued_ns) = (enqueued_ns.max(base), dequeued_ns.max(base));
             }
-            for (rank, place) in self.first_in_first_out(group, &mut taken).into_iter().enumerate()
-            {
-                let Element { enqueue, dequeue, .. } = &self.elements[place];
+            for (rank, index) in self.fifo_order(group, &mut taken).into_iter().enumerate() {
+                let QueuedValue { enqueue, dequeue, .. } = &self.elements[index];
                 enqueued_ns = enqueued_ns.max(enqueue.begin);
                 dequeued_ns = dequeued_ns.max(dequeue.begin).max(enqueued_ns);
                 events.extend(enqueue.item.map(|item| (enqueued_ns, epoch, 0, rank, item)));
@@ -282,7 +281,7 @@ impl<'a> Queue<'a> {
             }
         }
         for &(moment, item) in empties {
-            let epoch = moments.partition_point(|&other| other < moment);
+            let epoch = instants.partition_point(|&other| other < moment);
             events.push((moment, epoch, 2, 0, item));
         }
         events.sort_unstable();
@@ -291,11 +290,11 @@ impl<'a> Queue<'a> {
 
     /// Sorts `group` topologically by →, repeatedly taking a value that no remaining one must
     /// precede.
-    fn first_in_first_out(&self, group: &[usize], taken: &mut [bool]) -> Vec<usize> {
-        let sorted = |time_ns: &dyn Fn(&Element<'_>) -> i64| {
-            let mut places = group.to_vec();
-            places.sort_by_key(|&place| Reverse(time_ns(&self.elements[place])));
-            places
+    fn fifo_order(&self, group: &[usize], taken: &mut [bool]) -> Vec<usize> {
+        let sorted = |time_ns: &dyn Fn(&QueuedValue<'_>) -> i64| {
+            let mut indices = group.to_vec();
+            indices.sort_by_key(|&index| Reverse(time_ns(&self.elements[index])));
+            indices
         };
         let mut begins = sorted(&|element| element.enqueue.begin);
         let mut enqueued = sorted(&|element| element.enqueue.end);
@@ -304,31 +303,35 @@ impl<'a> Queue<'a> {
         let mut order = Vec::with_capacity(group.len());
         while order.len() < group.len() {
             for list in [&mut enqueued, &mut dequeued] {
-                while list.last().is_some_and(|&place| taken[place]) {
+                while list.last().is_some_and(|&index| taken[index]) {
                     list.pop();
                 }
             }
-            let first = |list: &[usize], end: &dyn Fn(&Element<'_>) -> i64| {
-                list.last().map_or(NEVER, |&place| end(&self.elements[place]))
+            let first = |list: &[usize], end: &dyn Fn(&QueuedValue<'_>) -> i64| {
+                list.last().map_or(NEVER, |&index| end(&self.elements[index]))
             };
             let dequeue_ns = first(&dequeued, &|element| element.dequeue.end);
             let enqueue_ns = first(&enqueued, &|element| element.enqueue.end).min(dequeue_ns);
-            while let Some(place) =
-                begins.pop_if(|place| self.elements[*place].enqueue.begin <= enqueue_ns)
+            while let Some(index) =
+                begins.pop_if(|index| self.elements[*index].enqueue.begin <= enqueue_ns)
             {
-                ready.push(Reverse((self.elements[place].dequeue.begin, place)));
+                ready.push(Reverse((self.elements[index].dequeue.begin, index)));
             }
             // Without a cycle a value is always ready. The replay would reject a truncated order.
-            let Some(Reverse((_, place))) = ready.pop() else { break };
-            taken[place] = true;
-            order.push(place);
+            let Some(Reverse((_, index))) = ready.pop() else { break };
+            taken[index] = true;
+            order.push(index);
         }
         order
     }
 }
 
 /// Builds a refutation from all operations that may involve `values`, plus the items in `others`.
-fn refuted(problem: &Problem<QueueOp>, values: Vec<Value>, others: &[u32]) -> Fast {
+fn refutation(
+    problem: &SearchProblem<QueueOp>,
+    values: Vec<ModelValue>,
+    others: &[u32],
+) -> FastResult {
     let on_values = |number: &u32| match problem.op(*number) {
         QueueOp::Enqueue(value) | QueueOp::Dequeue(value) => values.contains(value),
         // An indeterminate dequeue may have removed any of the values.
@@ -337,5 +340,5 @@ fn refuted(problem: &Problem<QueueOp>, values: Vec<Value>, others: &[u32]) -> Fa
     };
     let mut items: Vec<u32> = (0..problem.items.len() as u32).filter(on_values).collect();
     items.extend(others);
-    Fast::Refuted { items, values }
+    FastResult::Refuted { items, values }
 }

@@ -1,13 +1,15 @@
 //! Applies the rules of [`invariants`](crate::invariants) to each key of a history, and reports the
 //! outcome as a [`ModelResult`], like the linearizability checks of the other models.
 
-use super::{Answer, Confirmed, ModelResult, Refusal, Undecided, check_model};
+use super::{
+    ModelResult, ModelVerdict, Refutation, UndecidedObject, WindowConfirmation, check_model,
+};
 use crate::history::History;
-use crate::history::by_key::ByKey;
+use crate::history::by_key::OperationsByKey;
 use crate::history::operation::{KeyId, Operation};
-use crate::invariants::object::{self, Object};
-use crate::invariants::{Breach, Rule};
-use crate::linearizability::{Ended, Options};
+use crate::invariants::object::{self, ObjectHistory};
+use crate::invariants::{InvariantRule, InvariantViolation};
+use crate::linearizability::{Options, SearchCutoff};
 use crate::model::ModelChoice;
 use crate::parallel;
 
@@ -20,37 +22,39 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
     if choice == ModelChoice::PlainCounter {
         return check_model(history, ModelChoice::Counter, options);
     }
-    let Some(rule) = Rule::of(choice) else { return Vec::new() };
-    let by_key = ByKey::of(history);
+    let Some(rule) = InvariantRule::for_model(choice) else { return Vec::new() };
+    let by_key = OperationsByKey::new(history);
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
     // An unsupported operation without a key may have changed any object.
-    let is_stranger =
-        |operation: &&Operation| operation.key.is_none() && rule.is_foreign(history, operation);
-    let stranger = history.operations.iter().find(is_stranger).filter(|_| keys.len() > 1);
-    let weight = |key: &Option<KeyId>| by_key.places(*key).len() as u64;
+    let is_keyless_unsupported =
+        |operation: &&Operation| operation.key.is_none() && rule.is_unsupported(history, operation);
+    let keyless = history.operations.iter().find(is_keyless_unsupported).filter(|_| keys.len() > 1);
+    let weight = |key: &Option<KeyId>| by_key.indices(*key).len() as u64;
     parallel::map(&keys, options.threads, weight, |&key| {
-        let places = by_key.places(key);
+        let indices = by_key.indices(key);
         let answer = if options.stop.is_some_and(|stop| stop()) {
-            unknown(Ended::Stopped.to_string(), Some(Ended::Stopped))
-        } else if let Some(operation) = stranger {
-            unknown(
+            unknown_answer(SearchCutoff::Stopped.to_string(), Some(SearchCutoff::Stopped))
+        } else if let Some(operation) = keyless {
+            unknown_answer(
                 format!(
                     "{}, and it has no key, so it may have changed any object",
-                    object::foreign(history, operation)
+                    object::unsupported_reason(history, operation)
                 ),
                 None,
             )
         } else {
-            match rule.ruling(&Object { history, places }, choice) {
-                Ok(None) => Answer::Valid(Vec::new()),
-                Ok(Some(breach)) => Answer::Invalid(Box::new(refusal(history, &breach))),
-                Err(reason) => unknown(reason, None),
+            match rule.check_object(&ObjectHistory { history, indices }, choice) {
+                Ok(None) => ModelVerdict::Valid(Vec::new()),
+                Ok(Some(violation)) => {
+                    ModelVerdict::Invalid(Box::new(build_counterexample(history, &violation)))
+                }
+                Err(reason) => unknown_answer(reason, None),
             }
         };
         ModelResult {
             key,
             name: key.and_then(|key| history.keys.get(key.index())).unwrap_or_default().to_owned(),
-            places: places.to_vec(),
+            places: indices.to_vec(),
             algorithm: ALGORITHM,
             answer,
         }
@@ -59,28 +63,28 @@ pub fn check(history: &History, choice: ModelChoice, options: &Options<'_>) -> V
 
 /// Describes the violation of an object that [`check`] found invalid. Runs the check again instead
 /// of storing descriptions, because only one of possibly millions of invalid objects is reported.
-pub(crate) fn breach(
+pub(crate) fn describe_violation(
     history: &History,
     choice: ModelChoice,
     result: &ModelResult,
-) -> Option<Breach> {
-    let object = Object { history, places: &result.places };
-    Rule::of(choice)?.ruling(&object, choice).ok()?
+) -> Option<InvariantViolation> {
+    let object = ObjectHistory { history, indices: &result.places };
+    InvariantRule::for_model(choice)?.check_object(&object, choice).ok()?
 }
 
-fn refusal(history: &History, breach: &Breach) -> Refusal {
-    Refusal {
+fn build_counterexample(history: &History, violation: &InvariantViolation) -> Refutation {
+    Refutation {
         prefix: Vec::new(),
-        stuck: breach.heart.0,
-        certain_ns: breach.certain_ns(history),
-        window: breach.exhibits.iter().map(|exhibit| exhibit.place).collect(),
+        stuck: violation.failing_operation.0,
+        certain_ns: violation.certain_at_ns(history),
+        window: violation.witnesses.iter().map(|witness| witness.index).collect(),
         values: None,
-        confirmed: Confirmed::Not,
+        confirmed: WindowConfirmation::Not,
     }
 }
 
-fn unknown(reason: String, end: Option<Ended>) -> Answer {
-    Answer::Unknown(Undecided {
+fn unknown_answer(reason: String, end: Option<SearchCutoff>) -> ModelVerdict {
+    ModelVerdict::Unknown(UndecidedObject {
         reason,
         end,
         prefix: Vec::new(),

@@ -32,7 +32,7 @@ mod parts;
 mod pending;
 mod problem;
 mod proof;
-mod refusal;
+mod refutation;
 mod search;
 mod sets;
 mod space;
@@ -42,29 +42,33 @@ mod sums;
 mod tests;
 mod texts;
 
-pub use self::claim::Claim;
-pub(crate) use self::external::{ALGORITHM as EXTERNAL_ALGORITHM, Counterexample, check_external};
-pub(super) use self::problem::meaning;
-pub(super) use self::proof::claims_and_windows;
+pub use self::claim::ViolationClaim;
+pub(crate) use self::external::{
+    ALGORITHM as EXTERNAL_ALGORITHM, ExternalCounterexample, check_external,
+};
+pub(super) use self::problem::model_op;
+pub(super) use self::proof::verify_violation;
 pub use self::proof::{ModelProof, WindowProof};
-pub use self::refusal::{Confirmed, Refusal};
+pub use self::refutation::{Refutation, WindowConfirmation};
 pub(super) use self::store::check_kv;
 pub use super::Options;
-use super::shared::judged;
+use super::scheduler::check_in_rounds;
 
 use rustc_hash::FxHashSet;
 
-use self::fast::{Algorithm, Fast};
-use self::parts::Part;
-use self::problem::Problem;
-use self::search::{Outcome, Progress, search};
-use crate::escape::visible;
+use self::fast::{FastAlgorithm, FastResult};
+use self::parts::HistoryPart;
+use self::problem::SearchProblem;
+use self::search::{SearchOutcome, SearchProgress, search};
+use crate::escape::printable;
 use crate::history::History;
 use crate::history::interval::NEVER;
 use crate::history::operation::KeyId;
-use crate::linearizability::budget::{Budget, Ended, Meter};
+use crate::linearizability::budget::{Budget, BudgetMeter, SearchCutoff};
 pub use crate::model::ModelChoice;
-use crate::model::{CasRegister, Counter, Model, Mutex, Queue, Register, Value};
+use crate::model::{
+    CasRegisterModel, CounterModel, Model, ModelValue, MutexModel, QueueModel, RegisterModel,
+};
 use crate::verdict::Verdict;
 
 /// Result of checking one object against a model.
@@ -80,39 +84,39 @@ pub struct ModelResult {
     /// a model that needs no order.
     pub algorithm: &'static str,
     /// The verdict and its proof.
-    pub answer: Answer,
+    pub answer: ModelVerdict,
 }
 
 /// The verdict on one object, with its evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum ModelVerdict {
     /// Linearizable in this replayed order of indices into [`History::operations`]. Empty if the
     /// model needs no order.
     Valid(Vec<usize>),
     /// Not linearizable, or an [invariant](crate::invariants) is violated.
-    Invalid(Box<Refusal>),
+    Invalid(Box<Refutation>),
     /// The check reached no verdict.
-    Unknown(Undecided),
+    Unknown(UndecidedObject),
 }
 
-impl Answer {
+impl ModelVerdict {
     /// Returns the verdict without its evidence.
     pub fn verdict(&self) -> Verdict {
         match self {
-            Answer::Valid(_) => Verdict::Valid,
-            Answer::Invalid(_) => Verdict::Invalid,
-            Answer::Unknown(_) => Verdict::Unknown,
+            ModelVerdict::Valid(_) => Verdict::Valid,
+            ModelVerdict::Invalid(_) => Verdict::Invalid,
+            ModelVerdict::Unknown(_) => Verdict::Unknown,
         }
     }
 }
 
 /// The reason why an object is undecided, and how much of its history is proved linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Undecided {
+pub struct UndecidedObject {
     /// Why the search stopped, in lower case, without a full stop.
     pub reason: String,
     /// The limit that stopped the search, if any.
-    pub end: Option<Ended>,
+    pub end: Option<SearchCutoff>,
     /// A linearization of every operation that returned before `proved_ns`.
     pub prefix: Vec<usize>,
     /// Time up to which the object is proved linearizable.
@@ -132,149 +136,173 @@ pub fn check_model(
     choice: ModelChoice,
     options: &Options<'_>,
 ) -> Vec<ModelResult> {
-    let aspects = Algorithm { name: "aspects", decide: |problem, _| fast_queue::decide(problem) };
-    let bounds = Algorithm { name: "bounds", decide: |problem, _| fast_counter::decide(problem) };
-    let sums = Algorithm { name: "search", decide: sums::decide };
+    let aspects =
+        FastAlgorithm { name: "aspects", decide: |problem, _| fast_queue::check_queue(problem) };
+    let bounds =
+        FastAlgorithm { name: "bounds", decide: |problem, _| fast_counter::check_bounds(problem) };
+    let sums = FastAlgorithm { name: "search", decide: sums::check_sums };
     match choice {
-        ModelChoice::Register => check_with(history, &Register, &[], options),
-        ModelChoice::CasRegister => check_with(history, &CasRegister, &[], options),
-        ModelChoice::Kv => store::check(history, options),
-        ModelChoice::Counter => check_with(history, &Counter, &[bounds, sums], options),
-        ModelChoice::Set => sets::check(history, options),
-        ModelChoice::Queue => check_with(history, &Queue, &[aspects], options),
-        ModelChoice::Mutex => check_with(history, &Mutex, &[], options),
+        ModelChoice::Register => check_objects_with(history, &RegisterModel, &[], options),
+        ModelChoice::CasRegister => check_objects_with(history, &CasRegisterModel, &[], options),
+        ModelChoice::Kv => store::check_with_kv_model(history, options),
+        ModelChoice::Counter => {
+            check_objects_with(history, &CounterModel, &[bounds, sums], options)
+        }
+        ModelChoice::Set => sets::check_sets(history, options),
+        ModelChoice::Queue => check_objects_with(history, &QueueModel, &[aspects], options),
+        ModelChoice::Mutex => check_objects_with(history, &MutexModel, &[], options),
         invariant => invariant::check(history, invariant, options),
     }
 }
 
 /// Checks every object of a history against a custom model, using the general search.
-pub fn check_model_of<M: Model<Op: Send + Sync> + Sync>(
+pub fn check_custom_model<M: Model<Op: Send + Sync> + Sync>(
     history: &History,
     model: &M,
     options: &Options<'_>,
 ) -> Vec<ModelResult> {
-    check_with(history, model, &[], options)
+    check_objects_with(history, model, &[], options)
 }
 
-fn check_with<M: Model<Op: Send + Sync> + Sync>(
+fn check_objects_with<M: Model<Op: Send + Sync> + Sync>(
     history: &History,
     model: &M,
-    fast: &[Algorithm<M::Op>],
+    fast: &[FastAlgorithm<M::Op>],
     options: &Options<'_>,
 ) -> Vec<ModelResult> {
     let parts = parts::split(history, model);
-    let judge = |part: &Part<M::Op>, options: &Options<'_>| {
-        result_of(history, model, part, fast, options, 0)
+    let check_one = |part: &HistoryPart<M::Op>, options: &Options<'_>| {
+        check_object(history, model, part, fast, options, 0)
     };
-    judged(&parts, options, weight, judge, ended)
+    check_in_rounds(&parts, options, estimated_cost, check_one, search_cutoff)
 }
 
-fn weight<Op>(part: &Part<Op>) -> u64 {
+fn estimated_cost<Op>(part: &HistoryPart<Op>) -> u64 {
     part.items.len() as u64
 }
 
 /// Returns the limit that left the object undecided, if any.
-fn ended(result: &ModelResult, _: &Budget) -> Option<Ended> {
+fn search_cutoff(result: &ModelResult, _: &Budget) -> Option<SearchCutoff> {
     match &result.answer {
-        Answer::Unknown(undecided) => undecided.end,
+        ModelVerdict::Unknown(undecided) => undecided.end,
         _ => None,
     }
 }
 
 /// Checks one object, with `reserved_bytes` of its memory budget already in use.
-fn result_of<M: Model>(
+fn check_object<M: Model>(
     history: &History,
     model: &M,
-    part: &Part<M::Op>,
-    fast: &[Algorithm<M::Op>],
+    part: &HistoryPart<M::Op>,
+    fast: &[FastAlgorithm<M::Op>],
     options: &Options<'_>,
-    kept: u64,
+    reserved_bytes: u64,
 ) -> ModelResult {
-    let (key, name, places) = (part.key, part.name.clone(), part.places.clone());
-    let (algorithm, answer) =
-        check_part(history, model, part, fast, &Meter::keeping(options.budget, options.stop, kept));
-    let result = ModelResult { key, name, places, algorithm, answer };
+    let (key, name, indices) = (part.key, part.name.clone(), part.indices.clone());
+    let (algorithm, answer) = decide_object(
+        history,
+        model,
+        part,
+        fast,
+        &BudgetMeter::with_reserved_bytes(options.budget, options.stop, reserved_bytes),
+    );
+    let result = ModelResult { key, name, places: indices, algorithm, answer };
     #[cfg(test)]
-    tests::proved::prove(history, model, &result);
+    tests::verification::assert_proof_holds(history, model, &result);
     result
 }
 
 /// Maximum characters of a function name quoted in an unknown verdict's reason.
 const FUNCTION_CHARS_MAX: usize = 40;
 
-fn check_part<M: Model>(
+fn decide_object<M: Model>(
     history: &History,
     model: &M,
-    part: &Part<M::Op>,
-    fast: &[Algorithm<M::Op>],
-    meter: &Meter<'_>,
-) -> (&'static str, Answer) {
-    let problem = Problem::of(&part.items);
-    let check = Check { history, model, places: &part.places, problem: &problem };
-    if let Some(foreign) = part.foreign {
-        let line = history.operations[foreign as usize].invoke_line();
-        let f =
-            visible(history.function(&history.operations[foreign as usize]), FUNCTION_CHARS_MAX);
+    part: &HistoryPart<M::Op>,
+    fast: &[FastAlgorithm<M::Op>],
+    meter: &BudgetMeter<'_>,
+) -> (&'static str, ModelVerdict) {
+    let problem = SearchProblem::new(&part.items);
+    let check = ObjectCheck { history, model, indices: &part.indices, problem: &problem };
+    if let Some(unsupported) = part.unsupported {
+        let line = history.operations[unsupported as usize].invoke_line();
+        let f = printable(
+            history.function(&history.operations[unsupported as usize]),
+            FUNCTION_CHARS_MAX,
+        );
         let reason = format!(
             "`{f}` on line {line} is not an operation of a {}: the model does not support its \
              name or its value",
             model.name()
         );
-        return ("search", check.undecided(reason, None, Progress::default()));
+        return ("search", check.undecided(reason, None, SearchProgress::default()));
     }
-    if let Err(end) = meter.hold(0) {
-        return ("search", check.undecided(end.to_string(), Some(end), Progress::default()));
+    if let Err(cutoff) = meter.check_memory(0) {
+        return (
+            "search",
+            check.undecided(cutoff.to_string(), Some(cutoff), SearchProgress::default()),
+        );
     }
     for algorithm in fast {
-        if let Some(answer) = check.fast(algorithm, meter) {
+        if let Some(answer) = check.try_fast_algorithm(algorithm, meter) {
             return (algorithm.name, answer);
         }
     }
-    ("search", check.search(meter))
+    ("search", check.run_search(meter))
 }
 
-struct Check<'a, M: Model> {
+struct ObjectCheck<'a, M: Model> {
     history: &'a History,
     model: &'a M,
-    places: &'a [u32],
-    problem: &'a Problem<M::Op>,
+    indices: &'a [u32],
+    problem: &'a SearchProblem<M::Op>,
 }
 
 /// The shortest prefix of a history that a fast algorithm refutes.
-struct RefutedCut {
+struct RefutedPrefix {
     /// A linearization of the operations that returned before `stuck`.
     prefix: Vec<u32>,
     /// The item whose return ends the refuted prefix.
     stuck: u32,
     /// The counterexample's items, numbered as in the whole problem. `values` holds its values.
     items: Vec<u32>,
-    values: Vec<Value>,
+    values: Vec<ModelValue>,
 }
 
 /// Largest object, in operations, for which a fast algorithm also finds the shortest refuted
 /// prefix. That takes about twenty passes.
-const CUT_OPERATIONS_MAX: usize = 1 << 18;
+const BISECT_OPERATIONS_MAX: usize = 1 << 18;
 
-impl<M: Model> Check<'_, M> {
-    fn fast(&self, algorithm: &Algorithm<M::Op>, meter: &Meter<'_>) -> Option<Answer> {
+impl<M: Model> ObjectCheck<'_, M> {
+    fn try_fast_algorithm(
+        &self,
+        algorithm: &FastAlgorithm<M::Op>,
+        meter: &BudgetMeter<'_>,
+    ) -> Option<ModelVerdict> {
         let (items, values) = match (algorithm.decide)(self.problem, meter) {
-            Fast::Open => return None,
-            Fast::Order(order) => return self.valid(&order),
-            Fast::Refuted { items, values } => (items, values),
+            FastResult::Unknown => return None,
+            FastResult::Order(order) => return self.verify_order(&order),
+            FastResult::Refuted { items, values } => (items, values),
         };
         let required =
             items.iter().filter(|&&item| self.problem.items[item as usize].is_required());
         let stuck =
             *required.max_by_key(|&&item| (self.problem.items[item as usize].returned_ns, item))?;
-        if self.problem.items.len() <= CUT_OPERATIONS_MAX
-            && let Some(cut) = self.first_refuted_cut(algorithm, stuck, meter)
+        if self.problem.items.len() <= BISECT_OPERATIONS_MAX
+            && let Some(cut) = self.shortest_refuted_prefix(algorithm, stuck, meter)
         {
             let witness = Some((&cut.items[..], &cut.values[..]));
-            let refusal =
-                refusal::explain(self.model, self.problem, cut.prefix, cut.stuck, witness, meter)?;
-            return Some(Answer::Invalid(Box::new(refusal)));
+            let refutation = refutation::build_refutation(
+                self.model,
+                self.problem,
+                cut.prefix,
+                cut.stuck,
+                witness,
+                meter,
+            )?;
+            return Some(ModelVerdict::Invalid(Box::new(refutation)));
         }
-        let refusal = refusal::explain(
+        let refutation = refutation::build_refutation(
             self.model,
             self.problem,
             Vec::new(),
@@ -282,19 +310,19 @@ impl<M: Model> Check<'_, M> {
             Some((&items, &values)),
             meter,
         )?;
-        Some(Answer::Invalid(Box::new(refusal)))
+        Some(ModelVerdict::Invalid(Box::new(refutation)))
     }
 
     /// Bisects for the earliest return, no later than that of `stuck`, at which the history is
     /// refuted. Every extension of a refuted prefix is also refuted.
-    fn first_refuted_cut(
+    fn shortest_refuted_prefix(
         &self,
-        algorithm: &Algorithm<M::Op>,
+        algorithm: &FastAlgorithm<M::Op>,
         stuck: u32,
-        meter: &Meter<'_>,
-    ) -> Option<RefutedCut> {
-        let returns = refusal::by_return(self.problem);
-        let cut = |count: usize| self.problem.until(returns[count]);
+        meter: &BudgetMeter<'_>,
+    ) -> Option<RefutedPrefix> {
+        let returns = refutation::required_by_return(self.problem);
+        let cut = |count: usize| self.problem.prefix_through(returns[count]);
         let mut refuted = returns.iter().position(|&item| item == stuck)?;
         let (mut low, mut allowed) = (0, None);
         let mut is_first = true;
@@ -304,25 +332,25 @@ impl<M: Model> Check<'_, M> {
             let middle = if std::mem::take(&mut is_first) { refuted - 1 } else { half };
             let cut = cut(middle);
             match (algorithm.decide)(&cut, meter) {
-                Fast::Refuted { .. } => refuted = middle,
-                Fast::Order(order) => {
+                FastResult::Refuted { .. } => refuted = middle,
+                FastResult::Order(order) => {
                     low = middle + 1;
                     allowed = Some((cut, order));
                 }
                 // Treat an undecided prefix as valid, so that the result is a prefix that this
                 // algorithm refutes.
-                Fast::Open => low = middle + 1,
+                FastResult::Unknown => low = middle + 1,
             }
         }
         let stuck = *returns.get(refuted)?;
         let cut = cut(refuted);
-        let Fast::Refuted { items, values } = (algorithm.decide)(&cut, meter) else {
+        let FastResult::Refuted { items, values } = (algorithm.decide)(&cut, meter) else {
             return None;
         };
         // A prefix numbers its items separately, so map them back.
-        let number_of = |cut: &Problem<M::Op>, item: u32| {
+        let number_of = |cut: &SearchProblem<M::Op>, item: u32| {
             let of = cut.items[item as usize];
-            let key = |item: &problem::Item| (item.invoked_ns, item.place);
+            let key = |item: &problem::ProblemItem| (item.invoked_ns, item.index);
             self.problem.items.binary_search_by_key(&key(&of), key).ok().map(|number| number as u32)
         };
         let prefix = allowed.into_iter().flat_map(|(cut, order)| {
@@ -331,53 +359,61 @@ impl<M: Model> Check<'_, M> {
             numbers
         });
         let items = items.into_iter().filter_map(|item| number_of(&cut, item)).collect();
-        Some(RefutedCut { prefix: prefix.collect(), stuck, items, values })
+        Some(RefutedPrefix { prefix: prefix.collect(), stuck, items, values })
     }
 
-    fn search(&self, meter: &Meter<'_>) -> Answer {
+    fn run_search(&self, meter: &BudgetMeter<'_>) -> ModelVerdict {
         match search(self.model, self.problem, 1, meter) {
-            Outcome::Order(order) => self.valid(&order).unwrap_or_else(|| {
+            SearchOutcome::Linearizable(order) => self.verify_order(&order).unwrap_or_else(|| {
                 let reason = "the order that the search found cannot be replayed: the model is not deterministic";
-                self.undecided(reason.into(), None, Progress::default())
+                self.undecided(reason.into(), None, SearchProgress::default())
             }),
-            Outcome::Stuck(progress) => {
+            SearchOutcome::NotLinearizable(progress) => {
                 let first = progress
-                    .first
+                    .next_due
                     .expect("a search that is stuck has an operation left that must happen");
-                match refusal::explain(self.model, self.problem, progress.order, first, None, meter) {
-                    Some(refusal) => Answer::Invalid(Box::new(refusal)),
-                    None => self.undecided("two searches gave different results because of a hash collision".into(), None, Progress::default()),
+                match refutation::build_refutation(self.model, self.problem, progress.order, first, None, meter) {
+                    Some(refutation) => ModelVerdict::Invalid(Box::new(refutation)),
+                    None => self.undecided("two searches gave different results because of a hash collision".into(), None, SearchProgress::default()),
                 }
             }
-            Outcome::Ended(end, progress) => self.undecided(end.to_string(), Some(end), progress),
+            SearchOutcome::Unknown(cutoff, progress) => self.undecided(cutoff.to_string(), Some(cutoff), progress),
         }
     }
 
-    fn valid(&self, order: &[u32]) -> Option<Answer> {
-        let order: Vec<usize> = order.iter().map(|&item| self.place(item)).collect();
-        verify::valid(self.history, self.model, self.places, &order).ok()?;
-        Some(Answer::Valid(order))
+    fn verify_order(&self, order: &[u32]) -> Option<ModelVerdict> {
+        let order: Vec<usize> = order.iter().map(|&item| self.operation_index(item)).collect();
+        verify::verify_order(self.history, self.model, self.indices, &order).ok()?;
+        Some(ModelVerdict::Valid(order))
     }
 
-    fn undecided(&self, reason: String, end: Option<Ended>, progress: Progress) -> Answer {
+    fn undecided(
+        &self,
+        reason: String,
+        cutoff: Option<SearchCutoff>,
+        progress: SearchProgress,
+    ) -> ModelVerdict {
         let items = &self.problem.items;
-        let first = progress.first.map(|first| items[first as usize].returned_ns);
-        Answer::Unknown(Undecided {
+        let first = progress.next_due.map(|first| items[first as usize].returned_ns);
+        ModelVerdict::Unknown(UndecidedObject {
             reason,
-            end,
-            prefix: progress.order.iter().map(|&item| self.place(item)).collect(),
+            end: cutoff,
+            prefix: progress.order.iter().map(|&item| self.operation_index(item)).collect(),
             proved_ns: first.and_then(|first| u64::try_from(first).ok()).unwrap_or_default(),
-            window: progress
-                .first
-                .map(|first| (self.place(first), self.open_since(&progress.order, first))),
-            concurrency: concurrency(self.problem),
+            window: progress.next_due.map(|first| {
+                (
+                    self.operation_index(first),
+                    self.earliest_pending_invocation_ns(&progress.order, first),
+                )
+            }),
+            concurrency: max_concurrency(self.problem),
             unknown: items.iter().filter(|item| !item.is_required()).count(),
         })
     }
 
     /// Returns the earliest invocation among the required operations still unlinearized when
     /// `first` returned.
-    fn open_since(&self, placed: &[u32], first: u32) -> u64 {
+    fn earliest_pending_invocation_ns(&self, placed: &[u32], first: u32) -> u64 {
         let placed: FxHashSet<u32> = placed.iter().copied().collect();
         let until_ns = self.problem.items[first as usize].returned_ns;
         let open = (0..).zip(&self.problem.items).filter(|(number, item)| {
@@ -387,20 +423,27 @@ impl<M: Model> Check<'_, M> {
         since.and_then(|since_ns| u64::try_from(since_ns).ok()).unwrap_or_default()
     }
 
-    fn place(&self, item: u32) -> usize {
-        self.problem.items[item as usize].place as usize
+    fn operation_index(&self, item: u32) -> usize {
+        self.problem.items[item as usize].index as usize
     }
 }
 
-fn concurrency<Op>(problem: &Problem<Op>) -> usize {
+fn max_concurrency<Op>(problem: &SearchProblem<Op>) -> usize {
     let required = problem.items.iter().filter(|item| item.returned_ns != NEVER);
     let mut events: Vec<(i64, bool)> =
         required.flat_map(|item| [(item.invoked_ns, false), (item.returned_ns, true)]).collect();
     events.sort_unstable();
-    let (mut open, mut most) = (0_usize, 0);
+    let (mut n_pending, mut max_pending) = (0_usize, 0);
     for (_, is_return) in events {
-        open = if is_return { open - 1 } else { open + 1 };
-        most = most.max(open);
+        n_pending = if is_return { n_pending - 1 } else { n_pending + 1 };
+        max_pending = max_pending.max(n_pending);
     }
-    most
+    max_pending
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ModelVerdict as Answer, Refutation as Refusal, UndecidedObject as Undecided,
+    ViolationClaim as Claim, WindowConfirmation as Confirmed, check_custom_model as check_model_of,
+};

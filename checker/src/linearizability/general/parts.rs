@@ -5,60 +5,65 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::problem::{Item, meaning};
+use super::problem::{ProblemItem, model_op};
 use crate::history::History;
 use crate::history::interval::interval;
 use crate::history::operation::{KeyId, Operation};
-use crate::model::{Call, Foreign, Model, Touches, Value};
+use crate::model::{Model, ModelCall, ModelValue, OperationScope, UnsupportedOperation};
 
 /// The operations of one independent part of a history.
-pub(super) struct Part<Op> {
+pub(super) struct HistoryPart<Op> {
     /// The key of the part's first operation.
     pub(super) key: Option<KeyId>,
     /// Display name: the part's keys, or `key/element` for one member of an object.
     pub(super) name: String,
     /// Indices of all the part's operations, whatever their outcome.
-    pub(super) places: Vec<u32>,
+    pub(super) indices: Vec<u32>,
     /// The operations that are relevant to the model, with their intervals.
-    pub(super) items: Vec<(Item, Op)>,
+    pub(super) items: Vec<(ProblemItem, Op)>,
     /// Index of the first operation that the model does not support.
-    pub(super) foreign: Option<u32>,
+    pub(super) unsupported: Option<u32>,
 }
 
-impl<Op> Part<Op> {
-    fn take(&mut self, history: &History, place: u32, op: Result<Option<Op>, Foreign>) {
+impl<Op> HistoryPart<Op> {
+    fn push_operation(
+        &mut self,
+        history: &History,
+        index: u32,
+        op: Result<Option<Op>, UnsupportedOperation>,
+    ) {
         match op {
             Ok(Some(op)) => {
                 let (invoked_ns, returned_ns) =
-                    interval(history, &history.operations[place as usize]);
-                let item = Item { place, invoked_ns, returned_ns, class: 0 };
+                    interval(history, &history.operations[index as usize]);
+                let item = ProblemItem { index, invoked_ns, returned_ns, class: 0 };
                 self.items.push((item, op));
             }
             Ok(None) => {}
-            Err(Foreign) => self.foreign = self.foreign.or(Some(place)),
+            Err(UnsupportedOperation) => self.unsupported = self.unsupported.or(Some(index)),
         }
     }
 }
 
 /// Builds the part for the operations at `indices`, which must all touch only `key`.
-pub(super) fn of_key<M: Model>(
+pub(super) fn single_key_part<M: Model>(
     history: &History,
     model: &M,
     key: Option<KeyId>,
-    places: &[u32],
-) -> Part<M::Op> {
-    let mut part = Part {
+    indices: &[u32],
+) -> HistoryPart<M::Op> {
+    let mut part = HistoryPart {
         key,
         name: String::new(),
-        places: places.to_vec(),
+        indices: indices.to_vec(),
         items: Vec::new(),
-        foreign: None,
+        unsupported: None,
     };
-    for &place in places {
-        let call = Call::of(history, &history.operations[place as usize]);
-        part.take(history, place, meaning(model, &call));
+    for &index in indices {
+        let call = ModelCall::from_operation(history, &history.operations[index as usize]);
+        part.push_operation(history, index, model_op(model, &call));
     }
-    if !part.items.is_empty() || part.foreign.is_some() {
+    if !part.items.is_empty() || part.unsupported.is_some() {
         part.name =
             key.and_then(|key| history.keys.get(key.index())).unwrap_or_default().to_owned();
     }
@@ -66,79 +71,79 @@ pub(super) fn of_key<M: Model>(
 }
 
 /// Splits a history by the objects that its operations touch. Parts are ordered by first operation.
-pub(super) fn split<M: Model>(history: &History, model: &M) -> Vec<Part<M::Op>> {
-    let mut nodes = Nodes::of(history);
-    let mut read = Vec::with_capacity(history.operations.len());
+pub(super) fn split<M: Model>(history: &History, model: &M) -> Vec<HistoryPart<M::Op>> {
+    let mut nodes = ObjectUnionFind::new(history);
+    let mut parsed = Vec::with_capacity(history.operations.len());
     for operation in &history.operations {
-        let call = Call::of(history, operation);
-        let op = meaning(model, &call);
+        let call = ModelCall::from_operation(history, operation);
+        let op = model_op(model, &call);
         let node = match (&op, model.touches(&call)) {
             // An irrelevant operation joins no objects.
-            (Ok(None), _) => nodes.object(operation),
+            (Ok(None), _) => nodes.object_node(operation),
             // An unsupported operation may have changed its whole object, or any object if it has
             // no key.
             (Err(_), touches) => {
-                nodes.touches_any |= operation.key.is_none() || touches == Touches::Any;
-                nodes.whole(operation)
+                nodes.touches_any |= operation.key.is_none() || touches == OperationScope::Any;
+                nodes.touch_whole_object(operation)
             }
-            (_, Touches::Any) => {
+            (_, OperationScope::Any) => {
                 nodes.touches_any = true;
-                nodes.whole(operation)
+                nodes.touch_whole_object(operation)
             }
-            (_, Touches::Key) => nodes.whole(operation),
-            (_, Touches::Member(value)) => nodes.member(operation, value),
-            (_, Touches::Keys(names)) => nodes.joined(history, operation, &names),
+            (_, OperationScope::Key) => nodes.touch_whole_object(operation),
+            (_, OperationScope::Member(value)) => nodes.member_node(operation, value),
+            (_, OperationScope::Keys(names)) => nodes.join_keys(history, operation, &names),
         };
-        read.push((node, op));
+        parsed.push((node, op));
     }
     nodes.join_members();
-    let mut parts: Vec<Part<M::Op>> = Vec::new();
-    let mut places: FxHashMap<u32, usize> = FxHashMap::default();
-    for (place, (operation, (node, op))) in (0..).zip(history.operations.iter().zip(read)) {
-        let root = nodes.root(node);
-        let part = *places.entry(root).or_insert_with(|| {
-            parts.push(Part {
+    let mut parts: Vec<HistoryPart<M::Op>> = Vec::new();
+    let mut part_of_root: FxHashMap<u32, usize> = FxHashMap::default();
+    for (index, (operation, (node, op))) in (0..).zip(history.operations.iter().zip(parsed)) {
+        let root = nodes.find_root(node);
+        let part = *part_of_root.entry(root).or_insert_with(|| {
+            parts.push(HistoryPart {
                 key: operation.key,
                 name: String::new(),
-                places: Vec::new(),
+                indices: Vec::new(),
                 items: Vec::new(),
-                foreign: None,
+                unsupported: None,
             });
             parts.len() - 1
         });
         let part = &mut parts[part];
-        part.places.push(place);
-        part.take(history, place, op);
+        part.indices.push(index);
+        part.push_operation(history, index, op);
     }
-    name(&mut parts, &places, &mut nodes, history);
+    assign_names(&mut parts, &part_of_root, &mut nodes, history);
     // An object whose elements are checked separately has only irrelevant operations left, so drop
     // it.
-    let split = |part: &Part<M::Op>| {
-        part.items.is_empty() && part.foreign.is_none() && nodes.has_members(part.key)
+    let is_split = |part: &HistoryPart<M::Op>| {
+        part.items.is_empty() && part.unsupported.is_none() && nodes.has_members(part.key)
     };
-    parts.retain(|part| !split(part));
+    parts.retain(|part| !is_split(part));
     parts
 }
 
 /// Maximum number of keys listed in a part's name.
 const NAMES_MAX: usize = 10;
 
-fn name<Op>(
-    parts: &mut [Part<Op>],
-    places: &FxHashMap<u32, usize>,
-    nodes: &mut Nodes,
+fn assign_names<Op>(
+    parts: &mut [HistoryPart<Op>],
+    part_of_root: &FxHashMap<u32, usize>,
+    nodes: &mut ObjectUnionFind,
     history: &History,
 ) {
     let mut names: Vec<Vec<String>> = vec![Vec::new(); parts.len()];
     let named: Vec<(String, u32)> = nodes.names(history);
     for (name, node) in named {
-        if let Some(&part) = places.get(&nodes.root(node)) {
+        if let Some(&part) = part_of_root.get(&nodes.find_root(node)) {
             names[part].push(name);
         }
     }
     for ((value, object), node) in nodes.members.clone() {
-        let alone = !nodes.read_whole[object as usize];
-        if let Some(&part) = places.get(&nodes.root(node)).filter(|_| alone) {
+        let alone = !nodes.touched_whole[object as usize];
+        if let Some(&part) = part_of_root.get(&nodes.find_root(node)).filter(|_| alone) {
             let key =
                 parts[part].key.and_then(|key| history.keys.get(key.index())).unwrap_or_default();
             names[part].push(format!("{key}/{value}"));
@@ -154,23 +159,23 @@ fn name<Op>(
 
 /// A union-find forest over objects and their members. Node 0 is the keyless object. The keys
 /// follow, then members and keys that occur only inside values.
-struct Nodes {
+struct ObjectUnionFind {
     parents: Vec<u32>,
     /// For each object, whether some operation touches it as a whole.
-    read_whole: Vec<bool>,
+    touched_whole: Vec<bool>,
     touched: Vec<bool>,
     /// Whether some operation may touch any object, which merges all of them.
     touches_any: bool,
-    members: BTreeMap<(Value, u32), u32>,
+    members: BTreeMap<(ModelValue, u32), u32>,
     named: BTreeMap<String, u32>,
 }
 
-impl Nodes {
-    fn of(history: &History) -> Nodes {
+impl ObjectUnionFind {
+    fn new(history: &History) -> ObjectUnionFind {
         let objects = history.keys.len() + 1;
-        Nodes {
+        ObjectUnionFind {
             parents: (0..objects as u32).collect(),
-            read_whole: vec![false; objects],
+            touched_whole: vec![false; objects],
             touched: vec![false; objects],
             touches_any: false,
             members: BTreeMap::new(),
@@ -178,19 +183,19 @@ impl Nodes {
         }
     }
 
-    fn object(&mut self, operation: &Operation) -> u32 {
+    fn object_node(&mut self, operation: &Operation) -> u32 {
         operation.key.map_or(0, |key| key.index() as u32 + 1)
     }
 
-    fn whole(&mut self, operation: &Operation) -> u32 {
-        let object = self.object(operation);
-        self.read_whole[object as usize] = true;
+    fn touch_whole_object(&mut self, operation: &Operation) -> u32 {
+        let object = self.object_node(operation);
+        self.touched_whole[object as usize] = true;
         self.touched[object as usize] = true;
         object
     }
 
-    fn member(&mut self, operation: &Operation, value: Value) -> u32 {
-        let object = self.object(operation);
+    fn member_node(&mut self, operation: &Operation, value: ModelValue) -> u32 {
+        let object = self.object_node(operation);
         let next = self.parents.len() as u32;
         let node = *self.members.entry((value, object)).or_insert(next);
         if node == next {
@@ -199,13 +204,13 @@ impl Nodes {
         node
     }
 
-    fn joined(&mut self, history: &History, operation: &Operation, names: &[String]) -> u32 {
+    fn join_keys(&mut self, history: &History, operation: &Operation, names: &[String]) -> u32 {
         let mut first = None;
         for name in names {
             let node = match history.keys.find(name) {
-                Some(place) => {
-                    self.touched[place + 1] = true;
-                    place as u32 + 1
+                Some(index) => {
+                    self.touched[index + 1] = true;
+                    index as u32 + 1
                 }
                 None => {
                     let next = self.parents.len() as u32;
@@ -217,18 +222,18 @@ impl Nodes {
                 }
             };
             let first = *first.get_or_insert(node);
-            self.unite(first, node);
+            self.merge(first, node);
         }
-        first.unwrap_or_else(|| self.object(operation))
+        first.unwrap_or_else(|| self.object_node(operation))
     }
 
     fn join_members(&mut self) {
         if self.touches_any {
-            (1..self.parents.len() as u32).for_each(|node| self.unite(0, node));
+            (1..self.parents.len() as u32).for_each(|node| self.merge(0, node));
         }
         for ((_, object), node) in self.members.clone() {
-            if self.read_whole[object as usize] {
-                self.unite(object, node);
+            if self.touched_whole[object as usize] {
+                self.merge(object, node);
             }
         }
     }
@@ -241,10 +246,11 @@ impl Nodes {
 
     fn has_members(&self, key: Option<KeyId>) -> bool {
         let object = key.map_or(0, |key| key.index() + 1);
-        !self.read_whole[object] && self.members.keys().any(|(_, of)| *of as usize == object)
+        !self.touched_whole[object]
+            && self.members.keys().any(|(_, owner)| *owner as usize == object)
     }
 
-    fn root(&mut self, mut node: u32) -> u32 {
+    fn find_root(&mut self, mut node: u32) -> u32 {
         while self.parents[node as usize] != node {
             let grandparent = self.parents[self.parents[node as usize] as usize];
             self.parents[node as usize] = grandparent;
@@ -253,8 +259,8 @@ impl Nodes {
         node
     }
 
-    fn unite(&mut self, one: u32, other: u32) {
-        let (one, other) = (self.root(one), self.root(other));
+    fn merge(&mut self, one: u32, other: u32) {
+        let (one, other) = (self.find_root(one), self.find_root(other));
         // The smaller node becomes the root, so the result is independent of call order.
         self.parents[one.max(other) as usize] = one.min(other);
     }

@@ -5,16 +5,16 @@
 //! before the first return in the list may come next. Optional operations have no return. They wait
 //! in one queue per class, since the earliest of equal operations can always replace the others.
 
-use super::problem::Problem;
+use super::problem::SearchProblem;
 use crate::history::interval::NEVER;
 
 /// Sentinel for a missing item or slot.
 const NONE: u32 = u32::MAX;
 
-pub(super) struct Pending {
-    items: Vec<super::problem::Item>,
+pub(super) struct PendingEvents {
+    items: Vec<super::problem::ProblemItem>,
     /// Doubly linked list of events in time order, invocations first at ties. Node 0 is the head.
-    nodes: Vec<Node>,
+    nodes: Vec<EventNode>,
     /// Node of each item's invocation (and, in `returns`, of its return), or 0 if it has none.
     invocations: Vec<u32>,
     returns: Vec<u32>,
@@ -28,15 +28,15 @@ pub(super) struct Pending {
 }
 
 #[derive(Clone, Copy)]
-struct Node {
+struct EventNode {
     item: u32,
     is_return: bool,
     next: u32,
     previous: u32,
 }
 
-impl Pending {
-    pub(super) fn of<Op>(problem: &Problem<Op>) -> Pending {
+impl PendingEvents {
+    pub(super) fn new<Op>(problem: &SearchProblem<Op>) -> PendingEvents {
         let items = problem.items.clone();
         let mut events: Vec<(i64, bool, u32)> = Vec::new();
         let mut optional: Vec<(Vec<u32>, usize)> = Vec::new();
@@ -55,8 +55,8 @@ impl Pending {
             optional[*slot as usize].0.push(number);
         }
         events.sort_unstable();
-        let head = Node { item: NONE, is_return: false, next: 0, previous: 0 };
-        let mut pending = Pending {
+        let head = EventNode { item: NONE, is_return: false, next: 0, previous: 0 };
+        let mut pending = PendingEvents {
             nodes: vec![head],
             invocations: vec![0; items.len()],
             returns: vec![0; items.len()],
@@ -70,7 +70,7 @@ impl Pending {
             let node = pending.nodes.len() as u32;
             let side = if is_return { &mut pending.returns } else { &mut pending.invocations };
             side[item as usize] = node;
-            pending.nodes.push(Node { item, is_return, next: 0, previous: node - 1 });
+            pending.nodes.push(EventNode { item, is_return, next: 0, previous: node - 1 });
             pending.nodes[node as usize - 1].next = node;
         }
         pending
@@ -118,14 +118,14 @@ impl Pending {
     }
 
     /// Removes a candidate that has been linearized.
-    pub(super) fn place(&mut self, item: u32) {
+    pub(super) fn remove(&mut self, item: u32) {
         if !self.items[item as usize].is_required() {
-            self.optional_of(item).1 += 1;
+            self.optional_queue(item).1 += 1;
             return;
         }
         self.required_left -= 1;
         for node in [self.invocations[item as usize], self.returns[item as usize]] {
-            let Node { next, previous, .. } = self.nodes[node as usize];
+            let EventNode { next, previous, .. } = self.nodes[node as usize];
             self.nodes[previous as usize].next = next;
             if next != 0 {
                 self.nodes[next as usize].previous = previous;
@@ -134,14 +134,14 @@ impl Pending {
     }
 
     /// Undoes `remove` for the most recently removed item.
-    pub(super) fn put_back(&mut self, item: u32) {
+    pub(super) fn restore(&mut self, item: u32) {
         if !self.items[item as usize].is_required() {
-            self.optional_of(item).1 -= 1;
+            self.optional_queue(item).1 -= 1;
             return;
         }
         self.required_left += 1;
         for node in [self.returns[item as usize], self.invocations[item as usize]] {
-            let Node { next, previous, .. } = self.nodes[node as usize];
+            let EventNode { next, previous, .. } = self.nodes[node as usize];
             self.nodes[previous as usize].next = node;
             if next != 0 {
                 self.nodes[next as usize].previous = node;
@@ -150,17 +150,17 @@ impl Pending {
     }
 
     /// Returns the position of a required item's return among the events.
-    pub(super) fn return_place(&self, item: u32) -> u32 {
+    pub(super) fn return_position(&self, item: u32) -> u32 {
         self.returns[item as usize]
     }
 
     /// Returns the approximate memory use in bytes.
     pub(super) fn bytes(&self) -> u64 {
-        (self.nodes.len() * size_of::<Node>()
-            + self.items.len() * (size_of::<super::problem::Item>() + 12)) as u64
+        (self.nodes.len() * size_of::<EventNode>()
+            + self.items.len() * (size_of::<super::problem::ProblemItem>() + 12)) as u64
     }
 
-    fn optional_of(&mut self, item: u32) -> &mut (Vec<u32>, usize) {
+    fn optional_queue(&mut self, item: u32) -> &mut (Vec<u32>, usize) {
         let slot = self.optional_of_class[self.items[item as usize].class as usize];
         &mut self.optional[slot as usize]
     }

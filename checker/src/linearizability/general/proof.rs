@@ -3,12 +3,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::verify::{self, TOO_LARGE, WINDOW_MAX};
-use super::{Answer, Claim, Confirmed, ModelResult, Options, Refusal, check_model_of};
+use super::verify::{self, TOO_LARGE, WINDOW_CONFIGURATIONS_MAX};
+use super::{
+    ModelResult, ModelVerdict, Options, Refutation, ViolationClaim, WindowConfirmation,
+    check_custom_model,
+};
 use crate::history::History;
 use crate::invariants;
-use crate::linearizability::replay::related;
-use crate::model::{Echoes, Model, ModelChoice, ReturningCounter, Value};
+use crate::linearizability::replay::related_operations;
+use crate::model::{EchoFilter, Model, ModelChoice, ModelValue, ReturningCounter};
 use crate::verdict::Verdict;
 
 /// An object's verdict and its evidence. The verdict determines which optional field is set.
@@ -25,7 +28,7 @@ pub struct ModelProof {
     pub order: Option<Vec<usize>>,
     /// For an invalid object, the claim that explains the violation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub claim: Option<Claim>,
+    pub claim: Option<ViolationClaim>,
     /// For an invalid object without a claim, operations that have no linearization.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<WindowProof>,
@@ -49,7 +52,7 @@ pub struct WindowProof {
 
 impl ModelProof {
     /// Builds the proof of one object's `result`.
-    pub fn of(history: &History, choice: ModelChoice, result: &ModelResult) -> ModelProof {
+    pub fn from_result(history: &History, choice: ModelChoice, result: &ModelResult) -> ModelProof {
         let mut proof = ModelProof {
             object: result.name.clone(),
             verdict: result.answer.verdict(),
@@ -59,25 +62,25 @@ impl ModelProof {
             reason: None,
         };
         match &result.answer {
-            Answer::Valid(order) => proof.order = Some(order.clone()),
-            Answer::Invalid(refusal) => {
+            ModelVerdict::Valid(order) => proof.order = Some(order.clone()),
+            ModelVerdict::Invalid(refutation) => {
                 // A plain counter ignores the numbers that adds return, and so does its proof.
                 let is_plain = choice == ModelChoice::PlainCounter;
                 let choice = if is_plain { ModelChoice::Counter } else { choice };
-                proof.claim = Claim::of(history, choice, &result.places, refusal);
+                proof.claim = ViolationClaim::find(history, choice, &result.places, refutation);
                 let both = (choice == ModelChoice::Counter && !is_plain)
-                    .then(|| of_both_readings(history, result, refusal));
-                let refusal = both.as_ref().unwrap_or(refusal);
+                    .then(|| refute_both_conventions(history, result, refutation));
+                let refutation = both.as_ref().unwrap_or(refutation);
                 proof.window = proof.claim.is_none().then(|| WindowProof {
-                    operations: refusal.window.clone(),
-                    values: refusal
+                    operations: refutation.window.clone(),
+                    values: refutation
                         .values
                         .as_ref()
-                        .map(|values| values.iter().map(Value::to_string).collect()),
-                    certain_ns: refusal.certain_ns,
+                        .map(|values| values.iter().map(ModelValue::to_string).collect()),
+                    certain_ns: refutation.certain_ns,
                 });
             }
-            Answer::Unknown(undecided) => proof.reason = Some(undecided.reason.clone()),
+            ModelVerdict::Unknown(undecided) => proof.reason = Some(undecided.reason.clone()),
         }
         proof
     }
@@ -95,18 +98,25 @@ impl ModelProof {
 
 /// For a counter whose adds return numbers, extends the window to refute both conventions:
 /// returning the new value and returning the old one.
-fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) -> Refusal {
-    let mut both = refusal.clone();
-    if !Echoes::has_number(history, &result.places) {
+fn refute_both_conventions(
+    history: &History,
+    result: &ModelResult,
+    refutation: &Refutation,
+) -> Refutation {
+    let mut both = refutation.clone();
+    if !EchoFilter::any_returns_value(history, &result.places) {
         return both;
     }
     for after in [true, false] {
-        let all =
-            check_model_of(history, &ReturningCounter::of(history, after), &Options::default());
+        let all = check_custom_model(
+            history,
+            &ReturningCounter::new(history, after),
+            &Options::default(),
+        );
         let own = all.into_iter().find(|other| other.key == result.key);
-        if let Some(ModelResult { answer: Answer::Invalid(refusal), .. }) = own {
-            both.certain_ns = both.certain_ns.max(refusal.certain_ns);
-            both.window.extend(refusal.window);
+        if let Some(ModelResult { answer: ModelVerdict::Invalid(refutation), .. }) = own {
+            both.certain_ns = both.certain_ns.max(refutation.certain_ns);
+            both.window.extend(refutation.window);
         }
     }
     both.window.sort_unstable();
@@ -119,39 +129,39 @@ fn of_both_readings(history: &History, result: &ModelResult, refusal: &Refusal) 
 ///
 /// # Errors
 /// If the evidence does not hold.
-pub(in crate::linearizability) fn claims_and_windows<M: Model>(
+pub(in crate::linearizability) fn verify_violation<M: Model>(
     history: &History,
     model: &M,
     choice: ModelChoice,
     proof: &ModelProof,
 ) -> Result<Option<String>, String> {
-    let named = proof.operations().ok_or(
+    let cited = proof.operations().ok_or(
         "the proof must contain either a `claim` or a `window` of operations, but not both",
     )?;
-    let first = named.first().and_then(|&place| history.operations.get(place));
+    let first = cited.first().and_then(|&index| history.operations.get(index));
     let key = first.ok_or("the proof refers to no operation of this history")?.key;
-    let places: Vec<u32> = if choice == ModelChoice::Kv {
-        related(history, model, &named)
+    let indices: Vec<u32> = if choice == ModelChoice::Kv {
+        related_operations(history, model, &cited)
     } else {
         let own = (0..).zip(&history.operations).filter(|(_, operation)| operation.key == key);
-        own.map(|(place, _)| place).collect()
+        own.map(|(index, _)| index).collect()
     };
     if let Some(claim) = &proof.claim {
         let is_plain = choice == ModelChoice::PlainCounter;
         let choice = if is_plain { ModelChoice::Counter } else { choice };
-        return verify::claim(history, choice, &places, claim)
+        return verify::verify_claim(history, choice, &indices, claim)
             .map(|()| None)
             .map_err(|error| error.to_string());
     }
     let window = proof.window.as_ref().ok_or(
         "the proof contains no evidence: it has neither a `claim` nor a `window` of operations",
     )?;
-    let mut values: Option<Vec<Value>> = window
+    let mut values: Option<Vec<ModelValue>> = window
         .values
         .as_ref()
-        .map(|values| values.iter().map(|value| Value::of_json(value)).collect());
+        .map(|values| values.iter().map(|value| ModelValue::from_json(value)).collect());
     values.iter_mut().for_each(|values| values.sort());
-    let refusal = Refusal {
+    let refutation = Refutation {
         prefix: Vec::new(),
         stuck: *window
             .operations
@@ -160,20 +170,27 @@ pub(in crate::linearizability) fn claims_and_windows<M: Model>(
         certain_ns: window.certain_ns,
         window: window.operations.clone(),
         values,
-        confirmed: Confirmed::Not,
+        confirmed: WindowConfirmation::Not,
     };
-    let has_numbers = choice == ModelChoice::Counter && Echoes::has_number(history, &places);
+    let has_numbers =
+        choice == ModelChoice::Counter && EchoFilter::any_returns_value(history, &indices);
     let refuted = if has_numbers {
         // Two returned numbers may conflict regardless of the order.
-        if invariants::contradiction(history, &places).is_some() {
+        if invariants::find_counter_violation(history, &indices).is_some() {
             return Ok(None);
         }
         [true, false].into_iter().try_for_each(|after| {
-            let model = ReturningCounter::of(history, after);
-            verify::invalid(history, &model, &places, &refusal, WINDOW_MAX)
+            let model = ReturningCounter::new(history, after);
+            verify::verify_refutation(
+                history,
+                &model,
+                &indices,
+                &refutation,
+                WINDOW_CONFIGURATIONS_MAX,
+            )
         })
     } else {
-        verify::invalid(history, model, &places, &refusal, WINDOW_MAX)
+        verify::verify_refutation(history, model, &indices, &refutation, WINDOW_CONFIGURATIONS_MAX)
     };
     match refuted {
         Ok(()) => Ok(None),

@@ -22,34 +22,34 @@
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use super::pending::Pending;
-use super::problem::Problem;
-use super::space::{Space, table_bytes};
-use crate::linearizability::budget::{Ended, Meter};
+use super::pending::PendingEvents;
+use super::problem::SearchProblem;
+use super::space::{StateSpace, table_bytes};
+use crate::linearizability::budget::{BudgetMeter, SearchCutoff};
 use crate::model::Model;
 
 /// Result of the general search.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum SearchOutcome {
     /// Item indices in an order that respects the model and real time.
-    Order(Vec<u32>),
+    Linearizable(Vec<u32>),
     /// No linearization exists.
-    Stuck(Progress),
+    NotLinearizable(SearchProgress),
     /// The search was cut off before reaching a verdict.
-    Ended(Ended, Progress),
+    Unknown(SearchCutoff, SearchProgress),
 }
 
 /// The furthest point in the history that a search has linearized.
 #[derive(Debug, Default)]
-pub(super) struct Progress {
+pub(super) struct SearchProgress {
     /// The longest linearization found. It contains every item that returned before `next_due`.
     pub(super) order: Vec<u32>,
     /// The first item that could not be linearized before its return, or that was next due when the
     /// search was cut off.
-    pub(super) first: Option<u32>,
+    pub(super) next_due: Option<u32>,
 }
 
-struct Frame {
+struct BacktrackFrame {
     item: u32,
     state_before: u32,
     /// Index of the next candidate to try instead of `item`, or `None` if no alternative is needed.
@@ -59,96 +59,98 @@ struct Frame {
 /// Searches for a linearization of `problem`. `salt` seeds the configuration hash.
 pub(super) fn search<M: Model>(
     model: &M,
-    problem: &Problem<M::Op>,
+    problem: &SearchProblem<M::Op>,
     salt: u64,
-    meter: &Meter<'_>,
-) -> Outcome {
-    let mut search = Search {
+    meter: &BudgetMeter<'_>,
+) -> SearchOutcome {
+    let mut search = LinearizationSearch {
         model,
         problem,
         salt,
-        pending: Pending::of(problem),
-        space: Space::new(model, &problem.ops),
-        seen: HashSet::default(),
+        pending: PendingEvents::new(problem),
+        space: StateSpace::new(model, &problem.ops),
+        visited: HashSet::default(),
         hash: 0,
-        state: Space::<M>::INITIAL,
+        state: StateSpace::<M>::INITIAL,
         frames: Vec::new(),
         candidates: Vec::new(),
-        best: Progress::default(),
-        best_place: 0,
-        shared: 0,
+        best: SearchProgress::default(),
+        best_position: 0,
+        unchanged_frames: 0,
     };
     search.run(meter)
 }
 
-struct Search<'a, M: Model> {
+struct LinearizationSearch<'a, M: Model> {
     model: &'a M,
-    problem: &'a Problem<M::Op>,
+    problem: &'a SearchProblem<M::Op>,
     salt: u64,
-    pending: Pending,
-    space: Space<'a, M>,
-    seen: HashSet<u128, BuildHasherDefault<Already>>,
+    pending: PendingEvents,
+    space: StateSpace<'a, M>,
+    visited: HashSet<u128, BuildHasherDefault<IdentityHasher>>,
     hash: u128,
     state: u32,
-    frames: Vec<Frame>,
+    frames: Vec<BacktrackFrame>,
     candidates: Vec<u32>,
-    best: Progress,
+    best: SearchProgress,
     /// Event position of the return of `best.next_due`.
-    best_place: u32,
+    best_position: u32,
     /// Number of leading frames that are unchanged since `best` was recorded.
-    shared: usize,
+    unchanged_frames: usize,
 }
 
-impl<M: Model> Search<'_, M> {
-    fn run(&mut self, meter: &Meter<'_>) -> Outcome {
+impl<M: Model> LinearizationSearch<'_, M> {
+    fn run(&mut self, meter: &BudgetMeter<'_>) -> SearchOutcome {
         let mut from = 0;
         loop {
             if self.pending.is_done() {
-                return Outcome::Order(self.frames.iter().map(|frame| frame.item).collect());
+                return SearchOutcome::Linearizable(
+                    self.frames.iter().map(|frame| frame.item).collect(),
+                );
             }
-            let first = self.pending.candidates(&mut self.candidates);
-            if let Err(end) = meter
-                .hold(self.bytes() as usize)
+            let next_due = self.pending.candidates(&mut self.candidates);
+            if let Err(cutoff) = meter
+                .check_memory(self.bytes() as usize)
                 .and_then(|()| meter.spend(self.space.take_comparisons()))
             {
-                self.note(first);
-                return Outcome::Ended(end, std::mem::take(&mut self.best));
+                self.record_progress(next_due);
+                return SearchOutcome::Unknown(cutoff, std::mem::take(&mut self.best));
             }
-            if let Some((item, after, next)) = self.choose(from) {
+            if let Some((item, after, next)) = self.choose_candidate(from) {
                 self.advance(item, after, next);
                 from = 0;
                 continue;
             }
-            self.note(first);
-            match self.take_back() {
+            self.record_progress(next_due);
+            match self.backtrack() {
                 Some(next) => from = next,
-                None => return Outcome::Stuck(std::mem::take(&mut self.best)),
+                None => return SearchOutcome::NotLinearizable(std::mem::take(&mut self.best)),
             }
         }
     }
 
     /// Returns the next candidate worth trying from index `from`, the resulting state, and where to
     /// resume after backtracking.
-    fn choose(&mut self, from: u32) -> Option<(u32, u32, Option<u32>)> {
+    fn choose_candidate(&mut self, from: u32) -> Option<(u32, u32, Option<u32>)> {
         if from == 0 {
-            for place in 0..self.candidates.len() {
-                let item = self.candidates[place];
+            for index in 0..self.candidates.len() {
+                let item = self.candidates[index];
                 let is_free = self.model.observes(self.problem.op(item))
                     && self.problem.items[item as usize].is_required();
                 if is_free && self.step(item) == Some(self.state) {
-                    return self.is_new(item, self.state).then_some((item, self.state, None));
+                    return self.mark_visited(item, self.state).then_some((item, self.state, None));
                 }
             }
         }
-        for place in from as usize..self.candidates.len() {
-            let item = self.candidates[place];
+        for index in from as usize..self.candidates.len() {
+            let item = self.candidates[index];
             // An optional operation that does not change the state is never needed.
             let Some(after) = self.step(item) else { continue };
             if after == self.state && !self.problem.items[item as usize].is_required() {
                 continue;
             }
-            if self.is_new(item, after) {
-                return Some((item, after, Some(place as u32 + 1)));
+            if self.mark_visited(item, after) {
+                return Some((item, after, Some(index as u32 + 1)));
             }
         }
         None
@@ -158,25 +160,25 @@ impl<M: Model> Search<'_, M> {
         self.space.step(self.state, self.problem.items[item as usize].class)
     }
 
-    fn is_new(&mut self, item: u32, after: u32) -> bool {
-        let state = number(self.salt ^ STATES, u64::from(after));
-        self.seen
-            .insert(self.hash.wrapping_add(number(self.salt, u64::from(item))).wrapping_add(state))
+    fn mark_visited(&mut self, item: u32, after: u32) -> bool {
+        let state = hash_id(self.salt ^ STATE_SALT, u64::from(after));
+        self.visited
+            .insert(self.hash.wrapping_add(hash_id(self.salt, u64::from(item))).wrapping_add(state))
     }
 
     fn advance(&mut self, item: u32, after: u32, next: Option<u32>) {
-        self.pending.place(item);
-        self.hash = self.hash.wrapping_add(number(self.salt, u64::from(item)));
-        self.frames.push(Frame { item, state_before: self.state, next });
+        self.pending.remove(item);
+        self.hash = self.hash.wrapping_add(hash_id(self.salt, u64::from(item)));
+        self.frames.push(BacktrackFrame { item, state_before: self.state, next });
         self.state = after;
     }
 
     /// Undoes steps until one has an untried alternative, and returns that candidate's index.
-    fn take_back(&mut self) -> Option<u32> {
+    fn backtrack(&mut self) -> Option<u32> {
         while let Some(frame) = self.frames.pop() {
-            self.shared = self.shared.min(self.frames.len());
-            self.pending.put_back(frame.item);
-            self.hash = self.hash.wrapping_sub(number(self.salt, u64::from(frame.item)));
+            self.unchanged_frames = self.unchanged_frames.min(self.frames.len());
+            self.pending.restore(frame.item);
+            self.hash = self.hash.wrapping_sub(hash_id(self.salt, u64::from(frame.item)));
             self.state = frame.state_before;
             if frame.next.is_some() {
                 return frame.next;
@@ -186,22 +188,24 @@ impl<M: Model> Search<'_, M> {
     }
 
     /// Saves the current path if it reaches further in time than the best one so far.
-    fn note(&mut self, first: Option<u32>) {
-        let place = first.map_or(u32::MAX, |first| self.pending.return_place(first));
-        if place > self.best_place {
-            self.best_place = place;
-            self.best.first = first;
-            self.best.order.truncate(self.shared);
-            self.best.order.extend(self.frames[self.shared..].iter().map(|frame| frame.item));
-            self.shared = self.frames.len();
+    fn record_progress(&mut self, next_due: Option<u32>) {
+        let position = next_due.map_or(u32::MAX, |next_due| self.pending.return_position(next_due));
+        if position > self.best_position {
+            self.best_position = position;
+            self.best.next_due = next_due;
+            self.best.order.truncate(self.unchanged_frames);
+            self.best
+                .order
+                .extend(self.frames[self.unchanged_frames..].iter().map(|frame| frame.item));
+            self.unchanged_frames = self.frames.len();
         }
     }
 
     fn bytes(&self) -> u64 {
         // Allow for the entries that the candidates may add before the next memory check.
         let more = self.candidates.len() + 1;
-        let seen = table_bytes::<u128>(self.seen.len() + more, self.seen.capacity());
-        let frames = self.frames.capacity() * size_of::<Frame>();
+        let seen = table_bytes::<u128>(self.visited.len() + more, self.visited.capacity());
+        let frames = self.frames.capacity() * size_of::<BacktrackFrame>();
         (seen + frames + self.best.order.capacity() * 4) as u64
             + self.space.bytes(more)
             + self.pending.bytes()
@@ -209,12 +213,12 @@ impl<M: Model> Search<'_, M> {
 }
 
 /// Salt that separates the hashes of states from those of operations.
-const STATES: u64 = 0x5a7e_5a7e_0000_0001;
+const STATE_SALT: u64 = 0x5a7e_5a7e_0000_0001;
 
 /// Returns the 128-bit pseudo-random hash of an operation or state id: two outputs of SplitMix64
 /// (Steele, Lea and Flood 2014).
-pub(super) fn number(salt: u64, of: u64) -> u128 {
-    let seed = mix(salt) ^ mix(of.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+pub(super) fn hash_id(salt: u64, id: u64) -> u128 {
+    let seed = mix(salt) ^ mix(id.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     u128::from(mix(seed)) << 64 | u128::from(mix(seed ^ 0xd1b5_4a32_d192_ed03))
 }
 
@@ -226,9 +230,9 @@ fn mix(mut x: u64) -> u64 {
 
 /// A pass-through hasher for keys that are already hashes.
 #[derive(Default)]
-struct Already(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Already {
+impl Hasher for IdentityHasher {
     fn write(&mut self, bytes: &[u8]) {
         // Only `write_u128` is called; folding keeps every input meaningful.
         for &byte in bytes {

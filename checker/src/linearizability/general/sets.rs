@@ -2,114 +2,137 @@
 //! read results, directly on the history, because converting it to model operations would take many
 //! times the file's size in memory.
 
-use super::chain::Chain;
-use super::parts::{self, Part};
-use super::problem::Problem;
-use super::{Answer, ModelResult, Refusal, ended, refusal, result_of, verify, weight};
+use super::chain::GrowOnlySet;
+use super::parts::{self, HistoryPart};
+use super::problem::SearchProblem;
+use super::{
+    ModelResult, ModelVerdict, Refutation, check_object, estimated_cost, refutation, search_cutoff,
+    verify,
+};
 use crate::history::History;
-use crate::history::by_key::ByKey;
-use crate::history::operation::{Function, KeyId, Outcome};
+use crate::history::by_key::OperationsByKey;
+use crate::history::operation::{KeyId, OpFunction, Outcome};
 use crate::linearizability::Options;
-use crate::linearizability::budget::Meter;
-use crate::linearizability::shared::judged;
-use crate::model::{Set, SetOp};
+use crate::linearizability::budget::BudgetMeter;
+use crate::linearizability::scheduler::check_in_rounds;
+use crate::model::{SetModel, SetOp};
 
 /// Checks every set object, in the order of their first operations.
-pub(super) fn check(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
-    let by_key = ByKey::of(history);
-    if !has_only_whole_sets(history, &by_key) {
-        let judge = |part: &Part<SetOp>, options: &Options<'_>| {
-            let answer = by_chain(history, part.key, &part.places, options)
-                .filter(|_| part.foreign.is_none());
-            match answer {
-                Some(answer) => result(history, part.key, &part.name, &part.places, answer),
-                None => result_of(history, &Set, part, &[], options, 0),
+pub(super) fn check_sets(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
+    let by_key = OperationsByKey::new(history);
+    if !all_keys_are_grow_only_sets(history, &by_key) {
+        let check_one = |part: &HistoryPart<SetOp>, options: &Options<'_>| {
+            let verdict = check_by_chain(history, part.key, &part.indices, options)
+                .filter(|_| part.unsupported.is_none());
+            match verdict {
+                Some(verdict) => {
+                    chain_result(history, part.key, &part.name, &part.indices, verdict)
+                }
+                None => check_object(history, &SetModel, part, &[], options, 0),
             }
         };
-        return judged(&parts::split(history, &Set), options, weight, judge, ended);
+        return check_in_rounds(
+            &parts::split(history, &SetModel),
+            options,
+            estimated_cost,
+            check_one,
+            search_cutoff,
+        );
     }
     let keys: Vec<Option<KeyId>> = by_key.keys().collect();
-    let judge = |key: &Option<KeyId>, options: &Options<'_>| {
-        let places = by_key.places(*key);
-        match by_chain(history, *key, places, options) {
-            Some(answer) => {
+    let check_one = |key: &Option<KeyId>, options: &Options<'_>| {
+        let indices = by_key.indices(*key);
+        match check_by_chain(history, *key, indices, options) {
+            Some(verdict) => {
                 let name = key.and_then(|key| history.keys.get(key.index())).unwrap_or_default();
-                result(history, *key, name, places, answer)
+                chain_result(history, *key, name, indices, verdict)
             }
-            None => result_of(
+            None => check_object(
                 history,
-                &Set,
-                &parts::of_key(history, &Set, *key, places),
+                &SetModel,
+                &parts::single_key_part(history, &SetModel, *key, indices),
                 &[],
                 options,
                 0,
             ),
         }
     };
-    judged(&keys, options, |key| by_key.places(*key).len() as u64, judge, ended)
+    check_in_rounds(
+        &keys,
+        options,
+        |key| by_key.indices(*key).len() as u64,
+        check_one,
+        search_cutoff,
+    )
 }
 
 /// Returns whether every key is a grow-only set with at least one full read. Otherwise its elements
 /// may be separate objects.
-fn has_only_whole_sets(history: &History, by_key: &ByKey) -> bool {
-    let is_read = |place: &u32| {
-        let operation = &history.operations[*place as usize];
-        operation.f == Function::Read && operation.outcome == Outcome::Ok
+fn all_keys_are_grow_only_sets(history: &History, by_key: &OperationsByKey) -> bool {
+    let is_read = |index: &u32| {
+        let operation = &history.operations[*index as usize];
+        operation.f == OpFunction::Read && operation.outcome == Outcome::Ok
     };
-    let knows = |f: &str| f == "add";
+    let is_add = |f: &str| f == "add";
     let has_others = history
         .operations
         .iter()
-        .any(|operation| matches!(operation.f, Function::Write | Function::Cas));
-    history.functions.iter().all(knows)
+        .any(|operation| matches!(operation.f, OpFunction::Write | OpFunction::Cas));
+    history.functions.iter().all(is_add)
         && !has_others
-        && by_key.keys().all(|key| by_key.places(key).iter().any(is_read))
+        && by_key.keys().all(|key| by_key.indices(key).iter().any(is_read))
 }
 
-fn result(
+fn chain_result(
     history: &History,
     key: Option<KeyId>,
     name: &str,
-    places: &[u32],
-    answer: Answer,
+    indices: &[u32],
+    verdict: ModelVerdict,
 ) -> ModelResult {
     let result = ModelResult {
         key,
         name: name.to_owned(),
-        places: places.to_vec(),
+        places: indices.to_vec(),
         algorithm: "chain",
-        answer,
+        answer: verdict,
     };
     #[cfg(test)]
-    super::tests::proved::prove(history, &Set, &result);
+    super::tests::verification::assert_proof_holds(history, &SetModel, &result);
     #[cfg(not(test))]
     let _ = history;
     result
 }
 
 /// Returns the chain algorithm's verdict, if the algorithm applies and its result is verified.
-fn by_chain(
+fn check_by_chain(
     history: &History,
     key: Option<KeyId>,
-    places: &[u32],
+    indices: &[u32],
     options: &Options<'_>,
-) -> Option<Answer> {
-    let chain = Chain::of(history, places)?;
-    let cut = match chain.first_refuted() {
+) -> Option<ModelVerdict> {
+    let chain = GrowOnlySet::new(history, indices)?;
+    let cut = match chain.linearize() {
         Ok(order) => {
-            verify::valid(history, &Set, places, &order).ok()?;
-            return Some(Answer::Valid(order));
+            verify::verify_order(history, &SetModel, indices, &order).ok()?;
+            return Some(ModelVerdict::Valid(order));
         }
         Err(cut) => cut,
     };
     // Shrink using only the cited operations and elements.
-    let part = parts::of_key(history, &Set, key, &cut.places);
-    let problem = Problem::of(&part.items);
-    let stuck = problem.items.iter().position(|item| item.place == cut.stuck)? as u32;
+    let part = parts::single_key_part(history, &SetModel, key, &cut.indices);
+    let problem = SearchProblem::new(&part.items);
+    let stuck = problem.items.iter().position(|item| item.index == cut.stuck)? as u32;
     let all: Vec<u32> = (0..problem.items.len() as u32).collect();
-    let meter = Meter::of(options.budget, options.stop);
-    let refusal =
-        refusal::explain(&Set, &problem, Vec::new(), stuck, Some((&all, &cut.values)), &meter)?;
-    let refusal = Refusal { prefix: cut.prefix, ..refusal };
-    Some(Answer::Invalid(Box::new(refusal)))
+    let meter = BudgetMeter::new(options.budget, options.stop);
+    let refuted = refutation::build_refutation(
+        &SetModel,
+        &problem,
+        Vec::new(),
+        stuck,
+        Some((&all, &cut.values)),
+        &meter,
+    )?;
+    let refuted = Refutation { prefix: cut.prefix, ..refuted };
+    Some(ModelVerdict::Invalid(Box::new(refuted)))
 }

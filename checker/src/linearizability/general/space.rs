@@ -11,30 +11,30 @@ const NOT_ALLOWED: u32 = u32::MAX;
 
 /// Interned model states and memoised transitions. Configurations compare state ids, never
 /// contents. This is Knossos's memo table (`model/memo.clj`) without its limit of 1,024 states.
-pub(super) struct Space<'a, M: Model> {
+pub(super) struct StateSpace<'a, M: Model> {
     model: &'a M,
     ops: &'a [M::Op],
     states: Vec<Rc<M::State>>,
     /// Neither map is ever iterated.
-    numbers: FxHashMap<Rc<M::State>, u32>,
+    ids: FxHashMap<Rc<M::State>, u32>,
     steps: FxHashMap<(u32, u32), u32>,
     state_bytes: usize,
     /// Bytes of states built since the last `take_comparisons`.
-    made: usize,
+    bytes_built: usize,
 }
 
-impl<'a, M: Model> Space<'a, M> {
-    pub(super) fn new(model: &'a M, ops: &'a [M::Op]) -> Space<'a, M> {
-        let mut space = Space {
+impl<'a, M: Model> StateSpace<'a, M> {
+    pub(super) fn new(model: &'a M, ops: &'a [M::Op]) -> StateSpace<'a, M> {
+        let mut space = StateSpace {
             model,
             ops,
             states: Vec::new(),
-            numbers: FxHashMap::default(),
+            ids: FxHashMap::default(),
             steps: FxHashMap::default(),
             state_bytes: 0,
-            made: 0,
+            bytes_built: 0,
         };
-        space.number(model.initial());
+        space.intern(model.initial());
         space
     }
 
@@ -47,42 +47,41 @@ impl<'a, M: Model> Space<'a, M> {
             return (after != NOT_ALLOWED).then_some(after);
         }
         let after = self.model.step(&self.states[state as usize], &self.ops[class as usize]);
-        let after = after.map_or(NOT_ALLOWED, |after| self.number(after));
+        let after = after.map_or(NOT_ALLOWED, |after| self.intern(after));
         self.steps.insert((state, class), after);
         (after != NOT_ALLOWED).then_some(after)
     }
 
-    fn number(&mut self, state: M::State) -> u32 {
+    fn intern(&mut self, state: M::State) -> u32 {
         let bytes = self.model.state_bytes(&state);
-        self.made += bytes;
-        if let Some(&number) = self.numbers.get(&state) {
-            return number;
+        self.bytes_built += bytes;
+        if let Some(&id) = self.ids.get(&state) {
+            return id;
         }
         // Any budget below 100 GB runs out before 2^32 states, beyond which ids would overflow.
-        let number = u32::try_from(self.states.len()).ok().filter(|&number| number != NOT_ALLOWED);
-        let number = number.expect("a search has fewer than 2^32 - 1 states");
+        let id = u32::try_from(self.states.len()).ok().filter(|&id| id != NOT_ALLOWED);
+        let id = id.expect("a search has fewer than 2^32 - 1 states");
         let state = Rc::new(state);
         self.state_bytes += bytes + STATE_OVERHEAD;
         self.states.push(state.clone());
-        self.numbers.insert(state, number);
-        number
+        self.ids.insert(state, id);
+        id
     }
 
     /// Returns and resets the cost of the states built, in comparisons. Large states take longer to
     /// build and look up.
     pub(super) fn take_comparisons(&mut self) -> u64 {
-        std::mem::take(&mut self.made) as u64 / BYTES_PER_COMPARISON
+        std::mem::take(&mut self.bytes_built) as u64 / BYTES_PER_COMPARISON
     }
 
     /// Estimates the memory use in bytes after adding `more` entries to each table.
     pub(super) fn bytes(&self, more: usize) -> u64 {
-        let numbers =
-            table_bytes::<(Rc<M::State>, u32)>(self.numbers.len() + more, self.numbers.capacity());
+        let ids = table_bytes::<(Rc<M::State>, u32)>(self.ids.len() + more, self.ids.capacity());
         let steps =
             table_bytes::<((u32, u32), u32)>(self.steps.len() + more, self.steps.capacity());
-        let states =
-            grown(self.states.len() + more, self.states.capacity()) * size_of::<Rc<M::State>>();
-        (self.state_bytes + numbers + steps + states) as u64
+        let states = peak_capacity(self.states.len() + more, self.states.capacity())
+            * size_of::<Rc<M::State>>();
+        (self.state_bytes + ids + steps + states) as u64
     }
 }
 
@@ -95,12 +94,12 @@ const STATE_OVERHEAD: usize = 32;
 /// Returns the peak bytes of a hash table of `capacity` that must hold `len` entries. Its load
 /// factor is 7/8, and each bucket has one control byte.
 pub(super) fn table_bytes<T>(len: usize, capacity: usize) -> usize {
-    grown(len, capacity) * 8 / 7 * (size_of::<T>() + 1)
+    peak_capacity(len, capacity) * 8 / 7 * (size_of::<T>() + 1)
 }
 
 /// Returns the peak capacity of a table or vector that must hold `len` entries. It grows by
 /// doubling while keeping the old allocation, so growth is counted before it happens.
-fn grown(len: usize, capacity: usize) -> usize {
+fn peak_capacity(len: usize, capacity: usize) -> usize {
     if len > capacity { 3 * capacity } else { capacity }
 }
 

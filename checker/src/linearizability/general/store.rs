@@ -5,32 +5,38 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::parts::{self, Part};
-use super::problem::Problem;
-use super::refusal::{FORCE_CONFIGURATIONS_MAX, Refusal};
-use super::texts::{self, Told, Window};
-use super::{Answer, Confirmed, ModelResult, result_of, verify};
+use super::parts::{self, HistoryPart};
+use super::problem::SearchProblem;
+use super::refutation::{BRUTE_FORCE_CONFIGURATIONS_MAX, Refutation};
+use super::texts::{self, TextAnalysis, TextCounterexample};
+use super::{ModelResult, ModelVerdict, WindowConfirmation, check_object, verify};
 use crate::history::History;
-use crate::history::by_key::ByKey;
+use crate::history::by_key::OperationsByKey;
 use crate::history::interval::NEVER;
-use crate::history::operation::{Function, KeyId, Operation};
+use crate::history::operation::{KeyId, OpFunction, Operation};
 use crate::history::values::ValueId;
-use crate::linearizability::meaning::Facts;
-use crate::linearizability::shared::judged;
+use crate::linearizability::effect::RegisterHistory;
+use crate::linearizability::scheduler::check_in_rounds;
 use crate::linearizability::{Budget, ObjectResult, Options, check_key, objects};
-use crate::model::{Kv, KvOp};
+use crate::model::{KvModel, KvOp};
 
 /// One key, or a part of joined keys. A single key's operations are not yet converted to model
 /// operations, which for all objects at once could take more memory than the history.
-enum Object {
+enum KvObject {
     Key(Option<KeyId>, Vec<u32>),
-    Part(Part<KvOp>),
+    Part(HistoryPart<KvOp>),
 }
 
 /// Checks every object under the `kv` model, without the register algorithms.
-pub(super) fn check(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
-    let judge = |object: &Object, options: &Options<'_>| object.judged(history, options);
-    judged(&Object::all(history), options, Object::weight, judge, super::ended)
+pub(super) fn check_with_kv_model(history: &History, options: &Options<'_>) -> Vec<ModelResult> {
+    let check_one = |object: &KvObject, options: &Options<'_>| object.check(history, options);
+    check_in_rounds(
+        &KvObject::split_history(history),
+        options,
+        KvObject::weight,
+        check_one,
+        super::search_cutoff,
+    )
 }
 
 /// Checks every `kv` object. Keys without transactions or appends use the register algorithms.
@@ -38,111 +44,116 @@ pub(in crate::linearizability) fn check_kv(
     history: &History,
     options: &Options<'_>,
 ) -> Vec<ObjectResult> {
-    let is_plain = |places: &[u32]| {
+    let is_plain = |indices: &[u32]| {
         let mut names =
-            places.iter().map(|&place| history.function(&history.operations[place as usize]));
+            indices.iter().map(|&index| history.function(&history.operations[index as usize]));
         names.all(|f| f != "txn" && f != "append")
     };
     // Keyless operations may be mixed with transactions on other keys. A transaction's line may
     // also carry a key, whose operations then differ from those of the object.
     let transactions =
         history.operations.iter().filter(|operation| history.function(operation) == "txn");
-    let of_transactions: BTreeSet<KeyId> =
+    let transaction_keys: BTreeSet<KeyId> =
         transactions.filter_map(|operation| operation.key).collect();
-    let is_register = |object: &Object| {
-        let is_whole = object.key().is_some_and(|key| !of_transactions.contains(&key));
-        is_whole && !object.has_foreign() && is_plain(object.places())
+    let is_register = |object: &KvObject| {
+        let is_whole = object.key().is_some_and(|key| !transaction_keys.contains(&key));
+        is_whole && !object.has_unsupported() && is_plain(object.indices())
     };
-    let facts = Facts::of(history, options.threads);
-    let judge = |object: &Object, options: &Options<'_>| {
+    let facts = RegisterHistory::new(history, options.threads);
+    let check_one = |object: &KvObject, options: &Options<'_>| {
         if is_register(object) {
-            ObjectResult::Register(check_key(&facts, object.key(), object.places(), options))
+            ObjectResult::Register(check_key(&facts, object.key(), object.indices(), options))
         } else {
-            ObjectResult::Other(object.judged(history, options))
+            ObjectResult::Other(object.check(history, options))
         }
     };
-    let ended = |result: &ObjectResult, budget: &Budget| match result {
-        ObjectResult::Register(result) => objects::ended(result, budget),
-        ObjectResult::Other(result) => super::ended(result, budget),
+    let cutoff = |result: &ObjectResult, budget: &Budget| match result {
+        ObjectResult::Register(result) => objects::search_cutoff(result, budget),
+        ObjectResult::Other(result) => super::search_cutoff(result, budget),
     };
-    judged(&Object::all(history), options, Object::weight, judge, ended)
+    check_in_rounds(&KvObject::split_history(history), options, KvObject::weight, check_one, cutoff)
 }
 
-impl Object {
+impl KvObject {
     /// Splits a history into its objects, in the order of their first operations.
-    fn all(history: &History) -> Vec<Object> {
+    fn split_history(history: &History) -> Vec<KvObject> {
         // A keyless operation may act on any object, and unsupported operations must be found
         // first.
         let is_simple = |operation: &Operation| {
             let has_pair = || history.values.pair(operation.argument).is_some();
-            operation.key.is_some() && (operation.f != Function::Cas || has_pair())
+            operation.key.is_some() && (operation.f != OpFunction::Cas || has_pair())
         };
         if history.operations.iter().all(is_simple)
             && history.functions.iter().all(|f| f == "append")
         {
-            let by_key = ByKey::of(history);
+            let by_key = OperationsByKey::new(history);
             return by_key
                 .keys()
-                .map(|key| Object::Key(key, by_key.places(key).to_vec()))
+                .map(|key| KvObject::Key(key, by_key.indices(key).to_vec()))
                 .collect();
         }
-        parts::split(history, &Kv).into_iter().map(Object::Part).collect()
+        parts::split(history, &KvModel).into_iter().map(KvObject::Part).collect()
     }
 
     fn key(&self) -> Option<KeyId> {
         match self {
-            Object::Key(key, _) => *key,
-            Object::Part(part) => part.key,
+            KvObject::Key(key, _) => *key,
+            KvObject::Part(part) => part.key,
         }
     }
 
-    fn places(&self) -> &[u32] {
+    fn indices(&self) -> &[u32] {
         match self {
-            Object::Key(_, places) => places,
-            Object::Part(part) => &part.places,
+            KvObject::Key(_, indices) => indices,
+            KvObject::Part(part) => &part.indices,
         }
     }
 
     /// Returns whether the object is known to contain an operation that the model does not support.
-    fn has_foreign(&self) -> bool {
-        matches!(self, Object::Part(part) if part.foreign.is_some())
+    fn has_unsupported(&self) -> bool {
+        matches!(self, KvObject::Part(part) if part.unsupported.is_some())
     }
 
     fn weight(&self) -> u64 {
-        self.places().len() as u64
+        self.indices().len() as u64
     }
 
-    fn judged(&self, history: &History, options: &Options<'_>) -> ModelResult {
-        if let Some(answer) = by_texts(history, self.places()) {
+    fn check(&self, history: &History, options: &Options<'_>) -> ModelResult {
+        if let Some(verdict) = check_by_texts(history, self.indices()) {
             let name = match self {
-                Object::Key(key, _) => {
+                KvObject::Key(key, _) => {
                     key.and_then(|key| history.keys.get(key.index())).unwrap_or_default()
                 }
-                Object::Part(part) => &part.name,
+                KvObject::Part(part) => &part.name,
             };
             let result = ModelResult {
                 key: self.key(),
                 name: name.to_owned(),
-                places: self.places().to_vec(),
+                places: self.indices().to_vec(),
                 algorithm: "texts",
-                answer,
+                answer: verdict,
             };
             #[cfg(test)]
-            super::tests::proved::prove(history, &Kv, &result);
+            super::tests::verification::assert_proof_holds(history, &KvModel, &result);
             return result;
         }
         match self {
-            Object::Key(key, places) => {
+            KvObject::Key(key, indices) => {
                 // Skip the conversion if it would exceed the memory budget.
-                let kept = read_bytes(history, places);
-                let places = if kept > options.budget.bytes { &[][..] } else { places };
-                let part = parts::of_key(history, &Kv, *key, places);
-                let result = result_of(history, &Kv, &part, &[], options, kept);
-                ModelResult { places: self.places().to_vec(), ..result }
+                let reserved_bytes = model_op_bytes(history, indices);
+                let indices = if reserved_bytes > options.budget.bytes { &[][..] } else { indices };
+                let part = parts::single_key_part(history, &KvModel, *key, indices);
+                let result = check_object(history, &KvModel, &part, &[], options, reserved_bytes);
+                ModelResult { places: self.indices().to_vec(), ..result }
             }
-            Object::Part(part) => {
-                result_of(history, &Kv, part, &[], options, read_bytes(history, &part.places))
-            }
+            KvObject::Part(part) => check_object(
+                history,
+                &KvModel,
+                part,
+                &[],
+                options,
+                model_op_bytes(history, &part.indices),
+            ),
         }
     }
 }
@@ -151,12 +162,12 @@ impl Object {
 const OPERATION_BYTES: u64 = 400;
 
 /// Estimates the memory needed to convert the operations at `indices` to model operations.
-fn read_bytes(history: &History, places: &[u32]) -> u64 {
+fn model_op_bytes(history: &History, indices: &[u32]) -> u64 {
     let text = |value: ValueId| match history.value(value) {
         Cow::Borrowed(json) => json.len() as u64,
         Cow::Owned(_) => 0,
     };
-    let operations = places.iter().map(|&place| &history.operations[place as usize]);
+    let operations = indices.iter().map(|&index| &history.operations[index as usize]);
     operations
         .map(|operation| {
             OPERATION_BYTES + text(operation.argument) + operation.observed().map_or(0, text)
@@ -165,36 +176,43 @@ fn read_bytes(history: &History, places: &[u32]) -> u64 {
 }
 
 /// Returns the verdict of the `texts` algorithm on a key, if it reaches one and that is verified.
-fn by_texts(history: &History, places: &[u32]) -> Option<Answer> {
-    match texts::told(history, places) {
-        Told::Nothing => None,
-        Told::Order(order) => {
-            verify::valid(history, &Kv, places, &order).ok()?;
-            Some(Answer::Valid(order))
+fn check_by_texts(history: &History, indices: &[u32]) -> Option<ModelVerdict> {
+    match texts::analyse_texts(history, indices) {
+        TextAnalysis::Unknown => None,
+        TextAnalysis::Order(order) => {
+            verify::verify_order(history, &KvModel, indices, &order).ok()?;
+            Some(ModelVerdict::Valid(order))
         }
-        Told::Refuted(window) => {
-            refused(history, places, window).map(|refusal| Answer::Invalid(Box::new(refusal)))
-        }
+        TextAnalysis::Refuted(window) => confirm_window(history, indices, window)
+            .map(|refutation| ModelVerdict::Invalid(Box::new(refutation))),
     }
 }
 
 /// Returns a refutation if `window` both refutes the key and has no linearization by itself.
-fn refused(history: &History, places: &[u32], window: Window) -> Option<Refusal> {
-    let Window { places: named, stuck, certain_ns } = window;
-    if !verify::texts::refutes(history, places, &named) {
+fn confirm_window(
+    history: &History,
+    indices: &[u32],
+    window: TextCounterexample,
+) -> Option<Refutation> {
+    let TextCounterexample { indices: cited, stuck, certain_ns } = window;
+    if !verify::texts::window_refutes_key(history, indices, &cited) {
         return None;
     }
-    let alone: Vec<u32> = named.iter().map(|&place| place as u32).collect();
-    let mut part = parts::of_key(history, &Kv, None, &alone);
+    let alone: Vec<u32> = cited.iter().map(|&index| index as u32).collect();
+    let mut part = parts::single_key_part(history, &KvModel, None, &alone);
     let late = part.items.iter_mut().filter(|(item, _)| item.returned_ns > certain_ns);
     late.for_each(|(item, _)| item.returned_ns = NEVER);
-    let has_order = verify::has_order(&Kv, &Problem::of(&part.items), FORCE_CONFIGURATIONS_MAX);
-    (has_order == Some(false)).then(|| Refusal {
+    let has_order = verify::is_linearizable(
+        &KvModel,
+        &SearchProblem::new(&part.items),
+        BRUTE_FORCE_CONFIGURATIONS_MAX,
+    );
+    (has_order == Some(false)).then(|| Refutation {
         prefix: Vec::new(),
         stuck,
         certain_ns: u64::try_from(certain_ns).unwrap_or_default(),
-        window: named,
+        window: cited,
         values: None,
-        confirmed: Confirmed::ByForce,
+        confirmed: WindowConfirmation::ByForce,
     })
 }

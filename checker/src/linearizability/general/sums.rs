@@ -13,32 +13,32 @@
 
 use std::collections::BTreeSet;
 
-use super::fast::Fast;
-use super::problem::Problem;
+use super::fast::FastResult;
+use super::problem::SearchProblem;
 use crate::history::interval::NEVER;
-use crate::linearizability::budget::{Ended, Meter};
+use crate::linearizability::budget::{BudgetMeter, SearchCutoff};
 use crate::model::CounterOp;
 
-mod reach;
 mod step;
+mod subset_sums;
 
-use self::step::{Near, Step};
+use self::step::{CandidateAdds, SetExtension};
 
 /// Initial and maximum beam width: the number of add sets kept per sum.
 const WIDTH_MIN: usize = 4;
 const WIDTH_MAX: usize = 1 << 14;
 
 /// Factor by which each retry widens the beam and backs up further.
-const WIDER: usize = 4;
+const RETRY_FACTOR: usize = 4;
 
 /// Combinations of amounts tried when extending one set, per unit of beam width.
-const TRIES: usize = 64;
+const COMBINATIONS_PER_WIDTH: usize = 64;
 
 /// Fixed part of the work limit, in configurations. The general search may be faster on slow cases.
 const WORK_MIN: u64 = 100_000;
 const WORK_PER_ITEM: u64 = 64;
 
-struct Add {
+struct CounterAdd {
     item: u32,
     amount: i128,
     invoked_ns: i64,
@@ -48,8 +48,8 @@ struct Add {
 }
 
 /// A counter value and the reads that returned it.
-struct Sum {
-    seen: i128,
+struct ObservedSum {
+    value: i128,
     reads: Vec<u32>,
     /// The latest invocation among `reads`.
     invoked_ns: i64,
@@ -57,21 +57,21 @@ struct Sum {
     returned_ns: i64,
     /// The earliest return among the reads of this or any larger sum. `deadline_sum` is that sum's
     /// index.
-    until_ns: i64,
-    until: usize,
+    deadline_ns: i64,
+    deadline_sum: usize,
 }
 
 /// One candidate set of adds that makes up an observed sum.
-struct Set {
+struct AddSet {
     /// Total of the adds in the set.
     amount: i128,
     /// The latest invocation in the set or among the reads so far. Every add that returned earlier
     /// is in the set.
     now_ns: i64,
     /// The other members, which had not returned by `now_ns`, sorted by index.
-    open: Vec<u32>,
+    pending: Vec<u32>,
     /// Index of the previous sum's set that this one extends.
-    from: u32,
+    parent: u32,
     /// The adds that this set has beyond its parent.
     added: Vec<u32>,
     /// Heuristic cost of using adds that could have waited: amount times remaining time, summed.
@@ -79,117 +79,122 @@ struct Set {
 }
 
 /// The candidate add sets kept for one sum.
-struct Sets {
-    sets: Vec<Set>,
+struct AddSetBeam {
+    sets: Vec<AddSet>,
     /// Whether `sets` holds every possible set, with none pruned.
-    are_all: bool,
+    is_exhaustive: bool,
 }
 
-pub(super) struct Sums<'a> {
-    problem: &'a Problem<CounterOp>,
+pub(super) struct CounterSearch<'a> {
+    problem: &'a SearchProblem<CounterOp>,
     /// The positive adds, in invocation order.
-    adds: Vec<Add>,
+    adds: Vec<CounterAdd>,
     /// Indices into `adds` of the indeterminate ones.
     optional: Vec<u32>,
     /// Return times of the required adds, each with the total returned by then.
     returned: Vec<(i64, i128)>,
     /// Items of the required adds of zero.
-    idle: Vec<u32>,
-    sums: Vec<Sum>,
+    zero_adds: Vec<u32>,
+    sums: Vec<ObservedSum>,
     /// The last finite return time in the problem.
     end_ns: i64,
 }
 
 /// Returns a linearization or a refutation, or [`FastResult::Unknown`] if the work limit is reached
 /// or an add is negative.
-pub(super) fn decide(problem: &Problem<CounterOp>, meter: &Meter<'_>) -> Fast {
+pub(super) fn check_sums(
+    problem: &SearchProblem<CounterOp>,
+    meter: &BudgetMeter<'_>,
+) -> FastResult {
     if problem.ops.iter().any(|op| matches!(*op, CounterOp::Add(amount) if amount < 0)) {
-        return Fast::Open;
+        return FastResult::Unknown;
     }
     let work = WORK_MIN + WORK_PER_ITEM * problem.items.len() as u64;
-    let work = work.min(meter.left() / 4);
-    meter.lend(work, |meter| Sums::of(problem).decide(meter)).unwrap_or(Fast::Open)
+    let work = work.min(meter.remaining() / 4);
+    meter
+        .run_limited(work, |meter| CounterSearch::new(problem).run(meter))
+        .unwrap_or(FastResult::Unknown)
 }
 
-impl<'a> Sums<'a> {
-    fn of(problem: &'a Problem<CounterOp>) -> Sums<'a> {
-        let (mut adds, mut idle, mut reads) = (Vec::new(), Vec::new(), Vec::new());
+impl<'a> CounterSearch<'a> {
+    fn new(problem: &'a SearchProblem<CounterOp>) -> CounterSearch<'a> {
+        let (mut adds, mut zero_adds, mut reads) = (Vec::new(), Vec::new(), Vec::new());
         let mut latest_ns = i64::MIN;
-        for (item, of) in (0..).zip(&problem.items) {
-            let (invoked_ns, returned_ns) = (of.invoked_ns, of.returned_ns);
+        for (item, entry) in (0..).zip(&problem.items) {
+            let (invoked_ns, returned_ns) = (entry.invoked_ns, entry.returned_ns);
             match *problem.op(item) {
-                CounterOp::Read(seen) if of.is_required() => reads.push((seen, item)),
+                CounterOp::Read(seen) if entry.is_required() => reads.push((seen, item)),
                 CounterOp::Read(_) => {}
-                CounterOp::Add(0) if of.is_required() => idle.push(item),
+                CounterOp::Add(0) if entry.is_required() => zero_adds.push(item),
                 CounterOp::Add(0) => {}
                 CounterOp::Add(amount) => {
-                    if of.is_required() {
+                    if entry.is_required() {
                         latest_ns = latest_ns.max(returned_ns);
                     }
                     let amount = amount.into();
-                    adds.push(Add { item, amount, invoked_ns, returned_ns, latest_ns });
+                    adds.push(CounterAdd { item, amount, invoked_ns, returned_ns, latest_ns });
                 }
             }
         }
         let finite = problem.items.iter().map(|item| item.returned_ns).filter(|&ns| ns != NEVER);
-        Sums {
+        CounterSearch {
             problem,
             optional: (0..)
                 .zip(&adds)
                 .filter(|(_, add)| add.returned_ns == NEVER)
-                .map(|(place, _)| place)
+                .map(|(index, _)| index)
                 .collect(),
-            returned: running(&adds),
+            returned: returned_totals(&adds),
             adds,
-            idle,
-            sums: seen(problem, reads),
+            zero_adds,
+            sums: group_reads_by_sum(problem, reads),
             end_ns: finite.max().unwrap_or_default(),
         }
     }
 
-    fn decide(&self, meter: &Meter<'_>) -> Result<Fast, Ended> {
-        let mut way = vec![Sets::beginning(i64::MIN, 0)];
-        let mut near = Near::since(self, i64::MIN);
+    fn run(&self, meter: &BudgetMeter<'_>) -> Result<FastResult, SearchCutoff> {
+        let mut path = vec![AddSetBeam::initial(i64::MIN, 0)];
+        let mut candidates = CandidateAdds::starting_at(self, i64::MIN);
         // The furthest sum for which no set was found, and the number of attempts at it.
         let (mut obstacle, mut tries) = (0, 0);
-        let mut held = 0;
-        while way.len() <= self.sums.len() {
-            let place = way.len() - 1;
-            let tried = if place <= obstacle { tries } else { 0 };
-            let wanted = (widened(tried), tried > 1);
-            let sets = self.next(place, &way[place], wanted, &mut near, meter)?;
+        let mut bytes_held = 0;
+        while path.len() <= self.sums.len() {
+            let index = path.len() - 1;
+            let tried = if index <= obstacle { tries } else { 0 };
+            let wanted = (beam_width(tried), tried > 1);
+            let sets = self.extend_beam(index, &path[index], wanted, &mut candidates, meter)?;
             if !sets.sets.is_empty() {
-                held += sets.bytes();
-                meter.hold(held)?;
-                way.push(sets);
+                bytes_held += sets.bytes();
+                meter.check_memory(bytes_held)?;
+                path.push(sets);
                 continue;
             }
-            (obstacle, tries) = if place > obstacle { (place, 1) } else { (obstacle, tries + 1) };
-            let first = place.saturating_sub(WIDER.saturating_pow(tries));
-            if let Some(first) = self.refuted_from(first, place, widened(tries), meter)? {
-                return Ok(self.refuted(first, place));
+            (obstacle, tries) = if index > obstacle { (index, 1) } else { (obstacle, tries + 1) };
+            let first = index.saturating_sub(RETRY_FACTOR.saturating_pow(tries));
+            if let Some(first) = self.find_refuted_start(first, index, beam_width(tries), meter)? {
+                return Ok(self.refutation(first, index));
             }
-            if sets.are_all {
-                return Ok(self.refuted(0, place));
+            if sets.is_exhaustive {
+                return Ok(self.refutation(0, index));
             }
-            if widened(tries) >= WIDTH_MAX {
-                return Ok(Fast::Open);
+            if beam_width(tries) >= WIDTH_MAX {
+                return Ok(FastResult::Unknown);
             }
-            held -= way.drain(first + 1..).map(|sets| sets.bytes()).sum::<usize>();
-            near = Near::since(self, way[first].since_ns());
+            bytes_held -= path.drain(first + 1..).map(|sets| sets.bytes()).sum::<usize>();
+            candidates = CandidateAdds::starting_at(self, path[first].since_ns());
         }
-        Ok(Fast::Order(self.order(&way)))
+        Ok(FastResult::Order(self.linearization(&path)))
     }
 
     /// Returns a sum from `first` on, searching backwards from `last`, none of whose possible sets
     /// leads to `last`.
-    fn refuted_from(
+    fn find_refuted_start(
         &self,
         first: usize,
         last: usize,
         width: usize,
-        meter: &Meter<'_>,
-    ) -> Result<Option<usize>, Ended> {
+        meter: &BudgetMeter<'_>,
+    ) -> Result<Option<usize>, SearchCutoff> {
         let mut back = 0;
         loop {
             let from = last.saturating_sub(back).max(first);
@@ -209,57 +214,69 @@ impl<'a> Sums<'a> {
         first: usize,
         last: usize,
         width: usize,
-        meter: &Meter<'_>,
-    ) -> Result<bool, Ended> {
+        meter: &BudgetMeter<'_>,
+    ) -> Result<bool, SearchCutoff> {
         // Adds that returned before this time are in the first sum; any other add may be.
-        let since_ns = self.sums[first].invoked_ns.min(self.sums[first].until_ns);
+        let since_ns = self.sums[first].invoked_ns.min(self.sums[first].deadline_ns);
         let returned = self.returned.partition_point(|&(at_ns, _)| at_ns < since_ns);
         let amount = returned.checked_sub(1).map_or(0, |last| self.returned[last].1);
-        let mut sets = Sets::beginning(since_ns, amount);
-        let mut near = Near::since(self, since_ns);
-        for place in first..=last {
-            sets = self.next(place, &sets, (width, true), &mut near, meter)?;
-            if !sets.are_all || sets.sets.is_empty() {
+        let mut sets = AddSetBeam::initial(since_ns, amount);
+        let mut candidates = CandidateAdds::starting_at(self, since_ns);
+        for index in first..=last {
+            sets = self.extend_beam(index, &sets, (width, true), &mut candidates, meter)?;
+            if !sets.is_exhaustive || sets.sets.is_empty() {
                 break;
             }
         }
-        Ok(sets.are_all && sets.sets.is_empty())
+        Ok(sets.is_exhaustive && sets.sets.is_empty())
     }
 
     /// Extends the sets in `before` to the sets of the sum at `index`.
-    fn next(
+    fn extend_beam(
         &self,
-        place: usize,
-        before: &Sets,
+        index: usize,
+        before: &AddSetBeam,
         (width, is_exact): (usize, bool),
-        near: &mut Near,
-        meter: &Meter<'_>,
-    ) -> Result<Sets, Ended> {
-        let until_ns = self.sums[place].until_ns;
-        near.advance(&self.adds, before.since_ns(), until_ns.max(self.sums[place].invoked_ns));
-        let mut found = Sets { sets: Vec::new(), are_all: before.are_all };
+        candidates: &mut CandidateAdds,
+        meter: &BudgetMeter<'_>,
+    ) -> Result<AddSetBeam, SearchCutoff> {
+        let until_ns = self.sums[index].deadline_ns;
+        candidates.advance(
+            &self.adds,
+            before.since_ns(),
+            until_ns.max(self.sums[index].invoked_ns),
+        );
+        let mut found = AddSetBeam { sets: Vec::new(), is_exhaustive: before.is_exhaustive };
         for (from, set) in (0..).zip(&before.sets) {
-            let left = TRIES * width;
+            let left = COMBINATIONS_PER_WIDTH * width;
             let found = &mut found;
-            let mut step =
-                Step { sums: self, is_exact, until_ns, from, found, width, left, looked_at: 0 };
-            step.grow_all(place, set, near);
-            meter.spend((left - step.left + step.looked_at) as u64)?;
+            let mut step = SetExtension {
+                sums: self,
+                is_exact,
+                until_ns,
+                parent: from,
+                found,
+                width,
+                combinations_left: left,
+                n_examined: 0,
+            };
+            step.extend_set(index, set, candidates);
+            meter.spend((left - step.combinations_left + step.n_examined) as u64)?;
             if found.sets.len() > 4 * width {
-                found.keep(width);
+                found.prune(width);
             }
         }
-        found.keep(width);
+        found.prune(width);
         Ok(found)
     }
 
     /// Builds a refutation from the reads of sums `first` to `last` and every add that could affect
     /// them.
-    fn refuted(&self, first: usize, last: usize) -> Fast {
+    fn refutation(&self, first: usize, last: usize) -> FastResult {
         let sums: BTreeSet<usize> =
-            (first..=last).flat_map(|place| [place, self.sums[place].until]).collect();
+            (first..=last).flat_map(|index| [index, self.sums[index].deadline_sum]).collect();
         let reads: Vec<u32> =
-            sums.into_iter().flat_map(|place| self.sums[place].reads.iter().copied()).collect();
+            sums.into_iter().flat_map(|index| self.sums[index].reads.iter().copied()).collect();
         let returned_ns = |&read: &u32| self.problem.items[read as usize].returned_ns;
         let until_ns = reads.iter().map(returned_ns).max().unwrap_or_default();
         let begun = self.problem.items.partition_point(|item| item.invoked_ns <= until_ns) as u32;
@@ -267,39 +284,40 @@ impl<'a> Sums<'a> {
         let adds = (0..begun).filter(|&item| matches!(self.problem.op(item), CounterOp::Add(_)));
         let mut items: Vec<u32> = adds.chain(reads).collect();
         items.sort_unstable();
-        Fast::Refuted { items, values: Vec::new() }
+        FastResult::Refuted { items, values: Vec::new() }
     }
 
     /// Builds the linearization from the chain of sets in `path`.
-    fn order(&self, way: &[Sets]) -> Vec<u32> {
+    fn linearization(&self, path: &[AddSetBeam]) -> Vec<u32> {
         let mut set = 0;
-        let mut steps: Vec<&[u32]> = Vec::with_capacity(way.len());
-        for sets in way[1..].iter().rev() {
-            let of = &sets.sets[set as usize];
-            steps.push(&of.added);
-            set = of.from;
+        let mut steps: Vec<&[u32]> = Vec::with_capacity(path.len());
+        for sets in path[1..].iter().rev() {
+            let current = &sets.sets[set as usize];
+            steps.push(&current.added);
+            set = current.parent;
         }
         let mut is_placed = vec![false; self.adds.len()];
-        let mut order = Order { sums: self, order: Vec::new(), now_ns: i64::MIN, idle: 0 };
+        let mut order =
+            CounterOrderBuilder { sums: self, order: Vec::new(), now_ns: i64::MIN, n_zero_adds: 0 };
         for (added, sum) in steps.into_iter().rev().zip(&self.sums) {
             for &add in added {
                 is_placed[add as usize] = true;
-                order.place(self.adds[add as usize].item);
+                order.push(self.adds[add as usize].item);
             }
-            sum.reads.iter().for_each(|&read| order.place(read));
+            sum.reads.iter().for_each(|&read| order.push(read));
         }
         for (add, _) in self.adds.iter().zip(is_placed).filter(|(_, is_placed)| !is_placed) {
             if add.returned_ns != NEVER {
-                order.place(add.item);
+                order.push(add.item);
             }
         }
-        order.order.extend(&self.idle[order.idle..]);
+        order.order.extend(&self.zero_adds[order.n_zero_adds..]);
         order.order
     }
 }
 
 /// Returns the return times of the required adds, each with the running total.
-fn running(adds: &[Add]) -> Vec<(i64, i128)> {
+fn returned_totals(adds: &[CounterAdd]) -> Vec<(i64, i128)> {
     let required = adds.iter().filter(|add| add.returned_ns != NEVER);
     let mut returned: Vec<(i64, i128)> =
         required.map(|add| (add.returned_ns, add.amount)).collect();
@@ -313,75 +331,81 @@ fn running(adds: &[Add]) -> Vec<(i64, i128)> {
 }
 
 /// Groups `reads` by their value, smallest first.
-fn seen(problem: &Problem<CounterOp>, mut reads: Vec<(i128, u32)>) -> Vec<Sum> {
+fn group_reads_by_sum(
+    problem: &SearchProblem<CounterOp>,
+    mut reads: Vec<(i128, u32)>,
+) -> Vec<ObservedSum> {
     reads.sort_unstable();
-    let mut sums: Vec<Sum> = Vec::new();
-    for (seen, item) in reads {
-        let of = problem.items[item as usize];
-        match sums.last_mut().filter(|last| last.seen == seen) {
+    let mut sums: Vec<ObservedSum> = Vec::new();
+    for (value, item) in reads {
+        let entry = problem.items[item as usize];
+        match sums.last_mut().filter(|last| last.value == value) {
             Some(sum) => {
                 sum.reads.push(item);
-                sum.invoked_ns = sum.invoked_ns.max(of.invoked_ns);
-                sum.returned_ns = sum.returned_ns.min(of.returned_ns);
+                sum.invoked_ns = sum.invoked_ns.max(entry.invoked_ns);
+                sum.returned_ns = sum.returned_ns.min(entry.returned_ns);
             }
             None => {
-                let (invoked_ns, returned_ns) = (of.invoked_ns, of.returned_ns);
-                sums.push(Sum {
-                    seen,
+                let (invoked_ns, returned_ns) = (entry.invoked_ns, entry.returned_ns);
+                sums.push(ObservedSum {
+                    value,
                     reads: vec![item],
                     invoked_ns,
                     returned_ns,
-                    until_ns: NEVER,
-                    until: 0,
+                    deadline_ns: NEVER,
+                    deadline_sum: 0,
                 });
             }
         }
     }
     let mut first = (NEVER, 0);
-    for (place, sum) in sums.iter_mut().enumerate().rev() {
-        first = first.min((sum.returned_ns, place));
-        (sum.until_ns, sum.until) = first;
+    for (index, sum) in sums.iter_mut().enumerate().rev() {
+        first = first.min((sum.returned_ns, index));
+        (sum.deadline_ns, sum.deadline_sum) = first;
     }
     sums
 }
 
-fn widened(tries: u32) -> usize {
-    WIDTH_MIN * WIDER.saturating_pow(tries)
+fn beam_width(tries: u32) -> usize {
+    WIDTH_MIN * RETRY_FACTOR.saturating_pow(tries)
 }
 
 /// A counter linearization under construction.
-struct Order<'a> {
-    sums: &'a Sums<'a>,
+struct CounterOrderBuilder<'a> {
+    sums: &'a CounterSearch<'a>,
     order: Vec<u32>,
     /// The latest invocation among the items in `order`.
     now_ns: i64,
     /// Number of zero adds already in `order`.
-    idle: usize,
+    n_zero_adds: usize,
 }
 
-impl Order<'_> {
+impl CounterOrderBuilder<'_> {
     /// Appends `item`, preceded by the zero adds that have been invoked by then.
-    fn place(&mut self, item: u32) {
+    fn push(&mut self, item: u32) {
         let invoked_ns = |item: u32| self.sums.problem.items[item as usize].invoked_ns;
         self.now_ns = self.now_ns.max(invoked_ns(item));
-        let idle = self.sums.idle[self.idle..].iter().copied();
+        let idle = self.sums.zero_adds[self.n_zero_adds..].iter().copied();
         let before = self.order.len();
         self.order.extend(idle.take_while(|&idle| invoked_ns(idle) <= self.now_ns));
-        self.idle += self.order.len() - before;
+        self.n_zero_adds += self.order.len() - before;
         self.order.push(item);
     }
 }
 
-impl Sets {
+impl AddSetBeam {
     /// Returns a beam with a single set: all adds that returned before `now_ns`.
-    fn beginning(now_ns: i64, amount: i128) -> Sets {
+    fn initial(now_ns: i64, amount: i128) -> AddSetBeam {
         let (open, added) = (Vec::new(), Vec::new());
-        Sets { sets: vec![Set { amount, now_ns, open, from: 0, added, waste: 0 }], are_all: true }
+        AddSetBeam {
+            sets: vec![AddSet { amount, now_ns, pending: open, parent: 0, added, waste: 0 }],
+            is_exhaustive: true,
+        }
     }
 
     fn bytes(&self) -> usize {
-        let lists = self.sets.iter().map(|set| 4 * (set.open.len() + set.added.len()));
-        self.sets.len() * size_of::<Set>() + lists.sum::<usize>()
+        let lists = self.sets.iter().map(|set| 4 * (set.pending.len() + set.added.len()));
+        self.sets.len() * size_of::<AddSet>() + lists.sum::<usize>()
     }
 
     /// Returns a time such that every add that returned earlier is in all the sets.
@@ -390,15 +414,15 @@ impl Sets {
     }
 
     /// Removes duplicates and keeps the best `width` sets.
-    fn keep(&mut self, width: usize) {
+    fn prune(&mut self, width: usize) {
         self.sets.sort_unstable_by(|one, other| {
-            let order = |set: &Set| (set.waste, set.open.len(), set.now_ns);
-            order(one).cmp(&order(other)).then_with(|| one.open.cmp(&other.open))
+            let order = |set: &AddSet| (set.waste, set.pending.len(), set.now_ns);
+            order(one).cmp(&order(other)).then_with(|| one.pending.cmp(&other.pending))
         });
-        self.sets.dedup_by(|one, other| one.now_ns == other.now_ns && one.open == other.open);
+        self.sets.dedup_by(|one, other| one.now_ns == other.now_ns && one.pending == other.pending);
         if self.sets.len() > width {
             self.sets.truncate(width);
-            self.are_all = false;
+            self.is_exhaustive = false;
         }
     }
 }

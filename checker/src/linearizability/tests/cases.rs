@@ -1,13 +1,13 @@
 //! Tests hand-written corner cases of register linearizability.
 
 use crate::history::History;
-use crate::history::testing::of_notation;
+use crate::history::testing::history_from_notation;
 use crate::linearizability::{Certificate, KeyResult, check, first_violation, linearization};
 use crate::verdict::Verdict;
 
 #[track_caller]
 fn check_verdict(notation: &str, expected: Verdict) -> KeyResult {
-    let history = of_notation(notation);
+    let history = history_from_notation(notation);
     let result = check(&history).remove(0);
     assert_eq!(result.verdict, expected, "{result:?}");
     result
@@ -89,13 +89,13 @@ fn writes_of_unknown_outcome_that_nobody_read_cost_nothing() {
 }
 
 #[test]
-fn a_read_of_unknown_outcome_says_nothing() {
+fn a_read_of_unknown_outcome_is_ignored() {
     check_valid("1 write 1 0 5 \n 2 read 77 6 9 unknown");
     check_valid("1 write 1 0 5 \n 2 read 77 6 9 fail");
 }
 
 #[test]
-fn a_refused_write_did_not_happen() {
+fn a_failed_write_did_not_happen() {
     check_valid("1 write 1 0 5 \n 2 write 2 6 9 fail \n 3 read 1 10 20");
     check_invalid("1 write 1 0 5 \n 2 write 2 6 9 fail \n 3 read 2 10 20");
     // A failed write never takes effect, so even a concurrent read cannot observe it.
@@ -116,7 +116,7 @@ fn a_read_that_returned_before_its_write_began_saw_the_future() {
 }
 
 #[test]
-fn values_written_twice_are_no_matter_until_they_are_read() {
+fn values_written_twice_matter_only_if_they_are_read() {
     check_valid("1 write 1 0 5 \n 2 write 1 6 9 \n 3 write 2 10 20 \n 3 read 2 30 40");
     let result = check_verdict("1 write 1 0 5 \n 2 write 1 6 9 \n 3 read 1 10 20", Verdict::Valid);
     assert_eq!(result.algorithm, "frontier");
@@ -124,7 +124,7 @@ fn values_written_twice_are_no_matter_until_they_are_read() {
 }
 
 #[test]
-fn null_written_explicitly_is_not_the_null_of_the_beginning() {
+fn an_explicit_write_of_null_is_distinct_from_the_initial_null() {
     check_valid("1 write 1 0 5 \n 2 write - 6 9 \n 3 read 1 6 9");
     check_valid("1 write 1 0 5 \n 2 write - 6 9 \n 2 read - 10 20");
     check_invalid("1 write 1 0 5 \n 2 write - 6 9 \n 1 write 2 10 20 \n 2 read - 21 22");
@@ -145,7 +145,7 @@ fn repeated_values_do_not_hide_what_the_others_prove() {
 const REPEATED: &str = "\n 8 write 7 9000 9001 \n 8 write 7 9002 9003 \n 8 read 7 9004 9005";
 
 #[track_caller]
-fn check_both(notation: &str, expected: Verdict) {
+fn check_both_algorithms(notation: &str, expected: Verdict) {
     check_verdict(notation, expected);
     let result = check_verdict(&format!("{notation} {REPEATED}"), expected);
     // The zone algorithm still finds violations among the other values.
@@ -153,21 +153,24 @@ fn check_both(notation: &str, expected: Verdict) {
 }
 
 #[test]
-fn a_write_that_may_have_gone_by_unseen_may_have_to_be_visible_all_the_same() {
+fn a_write_that_could_be_overwritten_unread_may_still_have_to_be_visible() {
     let begin = "1 write 1 0 10 \n 2 write 2 0 4 \n 3 read 2 5 6";
-    check_both(&format!("{begin} \n 3 read 1 11 12"), Verdict::Valid);
-    check_both(&format!("{begin} \n 3 read 2 11 12"), Verdict::Valid);
-    check_both(&format!("{begin} \n 3 read 1 11 12 \n 3 read 2 13 14"), Verdict::Invalid);
+    check_both_algorithms(&format!("{begin} \n 3 read 1 11 12"), Verdict::Valid);
+    check_both_algorithms(&format!("{begin} \n 3 read 2 11 12"), Verdict::Valid);
+    check_both_algorithms(
+        &format!("{begin} \n 3 read 1 11 12 \n 3 read 2 13 14"),
+        Verdict::Invalid,
+    );
 }
 
 #[test]
-fn nothing_goes_by_unseen_between_a_compare_and_set_and_what_it_found() {
+fn no_write_fits_between_a_compare_and_set_and_the_write_it_observed() {
     let begin = "1 write 1 0 1 \n 2 cas [1,2] 2 3 \n 4 read 2 4 5";
-    check_both(begin, Verdict::Valid);
-    check_both(&format!("{begin} \n 3 write 5 2 3"), Verdict::Invalid);
-    check_both(&format!("{begin} \n 3 write 5 2 4"), Verdict::Valid);
-    check_both(&format!("{begin} \n 3 write 5 0 3"), Verdict::Valid);
-    check_both(&format!("{begin} \n 3 write 5 2 6"), Verdict::Valid);
+    check_both_algorithms(begin, Verdict::Valid);
+    check_both_algorithms(&format!("{begin} \n 3 write 5 2 3"), Verdict::Invalid);
+    check_both_algorithms(&format!("{begin} \n 3 write 5 2 4"), Verdict::Valid);
+    check_both_algorithms(&format!("{begin} \n 3 write 5 0 3"), Verdict::Valid);
+    check_both_algorithms(&format!("{begin} \n 3 write 5 2 6"), Verdict::Valid);
 }
 
 #[test]
@@ -188,34 +191,34 @@ fn a_compare_and_set_to_the_value_it_found_changes_nothing() {
 #[test]
 fn an_unread_write_of_unknown_outcome_may_be_why_a_compare_and_set_failed() {
     let failed = "1 write 1 0 1 \n 3 cas [1,7] 5 6 fail";
-    check_both(failed, Verdict::Invalid);
-    check_both(&format!("{failed} \n 2 write 9 2 -"), Verdict::Valid);
-    check_both(&format!("{failed} \n 2 cas [1,9] 2 -"), Verdict::Valid);
-    check_both(&format!("{failed} \n 2 cas [3,9] 2 -"), Verdict::Invalid);
+    check_both_algorithms(failed, Verdict::Invalid);
+    check_both_algorithms(&format!("{failed} \n 2 write 9 2 -"), Verdict::Valid);
+    check_both_algorithms(&format!("{failed} \n 2 cas [1,9] 2 -"), Verdict::Valid);
+    check_both_algorithms(&format!("{failed} \n 2 cas [3,9] 2 -"), Verdict::Invalid);
     // The unread write persists, as no operation writes 1 again.
-    check_both(&format!("{failed} \n 2 write 9 2 - \n 4 read 1 7 8"), Verdict::Invalid);
+    check_both_algorithms(&format!("{failed} \n 2 write 9 2 - \n 4 read 1 7 8"), Verdict::Invalid);
 }
 
 #[test]
-fn a_value_that_nobody_looks_for_may_be_why_a_compare_and_set_failed() {
+fn a_value_that_is_never_read_may_be_why_a_compare_and_set_failed() {
     let failed = "1 write 1 0 1 \n 3 cas [1,7] 8 9 fail";
-    check_both(&format!("{failed} \n 2 write 2 5 20"), Verdict::Valid);
-    check_both(&format!("{failed} \n 2 write 2 5 7 \n 4 write 3 5 7"), Verdict::Valid);
-    check_both(&format!("{failed} \n 2 write 2 10 20"), Verdict::Invalid);
+    check_both_algorithms(&format!("{failed} \n 2 write 2 5 20"), Verdict::Valid);
+    check_both_algorithms(&format!("{failed} \n 2 write 2 5 7 \n 4 write 3 5 7"), Verdict::Valid);
+    check_both_algorithms(&format!("{failed} \n 2 write 2 10 20"), Verdict::Invalid);
 }
 
 #[test]
-fn of_two_unread_changes_of_unknown_outcome_the_compare_and_set_may_have_to_come_first() {
+fn an_unread_unknown_cas_may_have_to_precede_an_unread_unknown_write() {
     // The write could explain the first failure too, but then nothing explains the second.
     let unread = "1 cas [null,5] 0 - \n 2 write 2 0 -";
     let failed =
         "3 cas [null,7] 1 1 fail \n 4 write 12 2 7 \n 4 read 12 8 9 \n 5 cas [12,8] 22 27 fail";
-    check_both(&format!("{unread} \n {failed}"), Verdict::Valid);
-    check_both(&format!("2 write 2 0 - \n {failed}"), Verdict::Invalid);
+    check_both_algorithms(&format!("{unread} \n {failed}"), Verdict::Valid);
+    check_both_algorithms(&format!("2 write 2 0 - \n {failed}"), Verdict::Invalid);
 }
 
 #[test]
-fn a_write_of_unknown_outcome_hides_another_one_though_it_writes_what_is_there() {
+fn an_unknown_write_of_the_current_value_can_hide_another_write() {
     // The write of null overwrites 1, so the compare-and-set finds null again.
     let hidden =
         "5 write 1 1 7 \n 3 cas [null,2] 1 - \n 4 read 2 3 4 \n 6 write 1 4 9 \n 7 read 2 8 11";
@@ -236,7 +239,7 @@ fn a_process_with_two_operations_at_once_is_no_history() {
 
 #[test]
 fn unknown_is_neither_valid_nor_invalid_nor_a_violation() {
-    let history = of_notation("1 write 1 0 5 \n 2 pop [1,2] 6 9");
+    let history = history_from_notation("1 write 1 0 5 \n 2 pop [1,2] 6 9");
     let results = check(&history);
     assert_eq!(results[0].verdict, Verdict::Unknown);
     assert_eq!(first_violation(&results), None);
@@ -245,7 +248,7 @@ fn unknown_is_neither_valid_nor_invalid_nor_a_violation() {
 }
 
 #[test]
-fn a_value_that_was_refused_and_is_read_is_named_as_such() {
+fn a_read_of_a_failed_write_has_its_own_certificate() {
     for refused in ["2 write 2 6 9 fail", "2 cas [1,2] 6 9 fail", "2 cas [77,2] 6 9 fail"] {
         for seen in ["3 read 2 10 20", "3 cas [2,4] 10 20", "3 cas [2,4] 10 - \n 5 read 4 30 40"] {
             let result =
@@ -263,7 +266,7 @@ fn other_operations_leave_the_key_unknown_with_the_line() {
 }
 
 #[test]
-fn a_compare_and_set_follows_directly_what_it_found() {
+fn a_compare_and_set_directly_follows_the_write_it_observed() {
     check_valid("1 write 1 0 5 \n 2 cas [1,2] 6 9 \n 3 read 2 10 20");
     check_valid(
         "1 write 1 0 100 \n 2 cas [1,2] 0 100 \n 3 cas [2,3] 0 100 \n 4 read 3 0 100 \n 5 read 1 0 100",
@@ -276,7 +279,7 @@ fn a_compare_and_set_follows_directly_what_it_found() {
 }
 
 #[test]
-fn a_compare_and_set_of_unknown_outcome_happened_exactly_if_somebody_saw_its_value() {
+fn a_cas_of_unknown_outcome_happened_exactly_if_its_value_was_read() {
     check_valid("1 write 1 0 5 \n 2 cas [1,2] 6 - \n 3 read 1 10 20");
     check_valid("1 write 1 0 5 \n 2 cas [1,2] 6 - \n 3 read 2 10 20");
     check_valid("2 cas [7,2] 6 - \n 3 read - 10 20");
@@ -298,8 +301,8 @@ fn a_failed_compare_and_set_did_not_find_what_it_expected() {
 }
 
 #[test]
-fn clocks_that_differ_order_only_what_is_further_apart() {
-    let of_error = |error_ns: u64| {
+fn only_gaps_larger_than_the_clock_error_order_operations() {
+    let verdict_with_error = |error_ns: u64| {
         let header = format!(
             r#"{{"squall_history":1,"clock":{{"kind":"monotonic","origin_ns":0,"error_ns":{error_ns}}}}}"#
         );
@@ -317,14 +320,14 @@ fn clocks_that_differ_order_only_what_is_further_apart() {
         ];
         check(&History::read(lines.join("\n").as_bytes()).unwrap()).remove(0).verdict
     };
-    assert_eq!(of_error(0), Verdict::Invalid);
-    assert_eq!(of_error(99), Verdict::Invalid);
-    assert_eq!(of_error(100), Verdict::Valid);
-    assert_eq!(of_error(u64::MAX), Verdict::Valid);
+    assert_eq!(verdict_with_error(0), Verdict::Invalid);
+    assert_eq!(verdict_with_error(99), Verdict::Invalid);
+    assert_eq!(verdict_with_error(100), Verdict::Valid);
+    assert_eq!(verdict_with_error(u64::MAX), Verdict::Valid);
 }
 
 #[test]
-fn keys_are_judged_one_by_one_and_the_first_violation_in_time_leads() {
+fn keys_are_checked_separately_and_the_earliest_violation_comes_first() {
     let line = |time: u64, kind: &str, process: u64, f: &str, key: &str, value: &str| {
         format!(
             r#"{{"time":{time},"type":"{kind}","process":{process},"f":"{f}","key":{key},"value":{value}}}"#

@@ -2,15 +2,15 @@
 //! values, and the frontier search against the general search for repeated values. `checker/tests`
 //! compares all three with brute force on small histories.
 
-use super::simulate::{Fault, Flags, simulate, write};
+use super::simulate::{HistgenOptions, InjectedAnomaly, simulate, write_history};
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::by_key::ByKey;
+use crate::history::by_key::OperationsByKey;
 use crate::history::testing::rounds;
 use crate::history::values::ValueId;
-use crate::linearizability::budget::{Budget, Meter};
+use crate::linearizability::budget::{Budget, BudgetMeter};
 use crate::linearizability::check;
-use crate::linearizability::frontier::{Found, Item, Register, search};
+use crate::linearizability::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
 use crate::linearizability::general::{self, ModelChoice, check_model};
 use crate::verdict::Verdict;
 
@@ -18,12 +18,12 @@ use crate::verdict::Verdict;
 const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
 /// Returns a simulated history, and its expected verdict if that is known by construction.
-fn history(flags: &Flags) -> (History, Option<Verdict>) {
+fn simulated_history(flags: &HistgenOptions) -> (History, Option<Verdict>) {
     let simulated = simulate(flags);
     let mut file = Vec::new();
-    write(&simulated.operations, &mut file).unwrap();
+    write_history(&simulated.operations, &mut file).unwrap();
     let verdict = match flags.fault {
-        Fault::None => Verdict::Valid,
+        InjectedAnomaly::None => Verdict::Valid,
         _ => Verdict::Invalid,
     };
     let history = read(file.as_slice(), &ReadOptions::default()).unwrap().history;
@@ -32,29 +32,32 @@ fn history(flags: &Flags) -> (History, Option<Verdict>) {
 
 /// Number of comparisons by verdict.
 #[derive(Debug, Default)]
-struct Tally {
+struct ComparisonCounts {
     valid: usize,
     invalid: usize,
-    open: usize,
+    undecided: usize,
 }
 
 /// Checks that the zone algorithm and the frontier search agree on every key.
-fn compare_with_frontier(flags: &Flags, tally: &mut Tally) {
-    let (history, certain) = history(flags);
-    let by_key = ByKey::of(&history);
+fn compare_with_frontier(flags: &HistgenOptions, tally: &mut ComparisonCounts) {
+    let (history, expected) = simulated_history(flags);
+    let by_key = OperationsByKey::new(&history);
     let results = check(&history);
     let verdict = Verdict::merge(results.iter().map(|result| result.verdict));
-    assert!(certain.is_none_or(|certain| certain == verdict), "{flags:?}: {verdict:?}");
+    assert!(expected.is_none_or(|expected| expected == verdict), "{flags:?}: {verdict:?}");
     for result in results.into_iter().filter(|result| result.algorithm == "zones") {
-        let items = by_key.places(result.key).iter().map(|&place| Item::at(&history, place));
-        let register = Register::of(items, ValueId::NULL);
+        let items = by_key
+            .indices(result.key)
+            .iter()
+            .map(|&index| RegisterItem::from_history(&history, index));
+        let register = RegisterProblem::new(items, ValueId::NULL);
         let budget = Budget { configurations: CONFIGURATIONS_MAX, ..Budget::default() };
-        match search(&register, &Meter::of(budget, None)) {
-            Found::Valid(_) => {
+        match search(&register, &BudgetMeter::new(budget, None)) {
+            FrontierResult::Valid(_) => {
                 tally.valid += 1;
                 assert_eq!(result.verdict, Verdict::Valid, "{flags:?}: {result:?}");
             }
-            Found::Invalid(item) => {
+            FrontierResult::Invalid(item) => {
                 tally.invalid += 1;
                 assert_eq!(result.verdict, Verdict::Invalid, "{flags:?}: {result:?}");
                 // The frontier search stops at the first completion that cannot be linearized, so
@@ -67,29 +70,29 @@ fn compare_with_frontier(flags: &Flags, tally: &mut Tally) {
                     "{flags:?}: {result:?} before {returned_ns}"
                 );
             }
-            Found::Open(_) => tally.open += 1,
+            FrontierResult::Unknown(_) => tally.undecided += 1,
         }
     }
 }
 
 /// Pairs of an injected fault and the fraction of compare-and-set operations.
-const FAULTS: [(Fault, f64); 6] = [
-    (Fault::None, 0.0),
-    (Fault::None, 0.3),
-    (Fault::Stale, 0.0),
-    (Fault::Stale, 0.3),
-    (Fault::Lost, 0.0),
-    (Fault::Double, 0.0),
+const FAULTS: [(InjectedAnomaly, f64); 6] = [
+    (InjectedAnomaly::None, 0.0),
+    (InjectedAnomaly::None, 0.3),
+    (InjectedAnomaly::Stale, 0.0),
+    (InjectedAnomaly::Stale, 0.3),
+    (InjectedAnomaly::Lost, 0.0),
+    (InjectedAnomaly::Double, 0.0),
 ];
 
 /// Compares the algorithms for each client count and each entry of `FAULTS`.
 #[track_caller]
-fn check_zones(operations: usize, widths: &[usize], seeds: u64) {
-    let mut tally = Tally::default();
-    for &clients in widths {
+fn assert_zones_match_frontier(operations: usize, client_counts: &[usize], seeds: u64) {
+    let mut tally = ComparisonCounts::default();
+    for &clients in client_counts {
         for seed in 0..seeds {
             for (fault, cas) in FAULTS {
-                let flags = Flags {
+                let flags = HistgenOptions {
                     operations,
                     clients,
                     fault,
@@ -99,51 +102,54 @@ fn check_zones(operations: usize, widths: &[usize], seeds: u64) {
                     seed,
                     // Try few seeds: a history is still compared if its fault did not show.
                     seeds: 3,
-                    ..Flags::default()
+                    ..HistgenOptions::default()
                 };
                 compare_with_frontier(&flags, &mut tally);
             }
         }
     }
     let decided = tally.valid + tally.invalid;
-    assert!(tally.valid > 0 && tally.invalid > 0 && tally.open * 10 <= decided, "{tally:?}");
+    assert!(tally.valid > 0 && tally.invalid > 0 && tally.undecided * 10 <= decided, "{tally:?}");
 }
 
 #[test]
 #[ignore = "a very large input"]
 fn zones_and_the_frontier_agree_on_a_thousand_operations_of_up_to_fifty_clients() {
-    check_zones(1_000, &[2, 3, 5, 10, 20, 50], rounds(30).div_ceil(10) as u64);
+    assert_zones_match_frontier(1_000, &[2, 3, 5, 10, 20, 50], rounds(30).div_ceil(10) as u64);
 }
 
 #[test]
 #[ignore = "a very large input"]
 fn zones_and_the_frontier_agree_on_ten_thousand_operations() {
-    check_zones(10_000, &[2, 5, 10, 20], 2);
+    assert_zones_match_frontier(10_000, &[2, 5, 10, 20], 2);
 }
 
 #[test]
 fn zones_and_the_frontier_agree_on_a_hundred_thousand_operations() {
-    check_zones(rounds(100_000), &[2, 5], 1);
+    assert_zones_match_frontier(rounds(100_000), &[2, 5], 1);
 }
 
 #[test]
 fn the_frontier_and_the_general_search_agree_where_values_repeat() {
-    let mut tally = Tally::default();
+    let mut tally = ComparisonCounts::default();
     for seed in 0..rounds(300) as u64 {
-        let flags = Flags {
+        let flags = HistgenOptions {
             operations: 40 + seed as usize % 160,
             clients: 2 + seed as usize % 5,
             read: 0.4,
             cas: [0.0, 0.3][seed as usize % 2],
             domain: 3 + seed % 4,
             unknown: [0.0, 0.02][seed as usize / 2 % 2],
-            fault: [Fault::None, Fault::Stale][seed as usize / 4 % 2],
+            fault: [InjectedAnomaly::None, InjectedAnomaly::Stale][seed as usize / 4 % 2],
             seed,
-            ..Flags::default()
+            ..HistgenOptions::default()
         };
-        let (history, certain) = history(&flags);
+        let (history, expected) = simulated_history(&flags);
         let result = check(&history).remove(0);
-        assert!(certain.is_none_or(|certain| certain == result.verdict), "{flags:?}: {result:?}");
+        assert!(
+            expected.is_none_or(|expected| expected == result.verdict),
+            "{flags:?}: {result:?}"
+        );
         let options = general::Options {
             budget: crate::linearizability::Budget {
                 configurations: CONFIGURATIONS_MAX,
@@ -153,7 +159,7 @@ fn the_frontier_and_the_general_search_agree_where_values_repeat() {
         };
         let searched = check_model(&history, ModelChoice::CasRegister, &options).remove(0);
         match searched.answer.verdict() {
-            Verdict::Unknown => tally.open += 1,
+            Verdict::Unknown => tally.undecided += 1,
             verdict => {
                 assert_eq!(verdict, result.verdict, "{flags:?}: {result:?}, {searched:?}");
                 tally.valid += usize::from(verdict == Verdict::Valid);
@@ -162,7 +168,7 @@ fn the_frontier_and_the_general_search_agree_where_values_repeat() {
         }
     }
     assert!(
-        tally.valid > rounds(100) && tally.invalid > rounds(50) && tally.open < 10,
+        tally.valid > rounds(100) && tally.invalid > rounds(50) && tally.undecided < 10,
         "{tally:?}"
     );
 }

@@ -4,22 +4,26 @@ use insta::assert_snapshot;
 
 use crate::formats::{ReadOptions, read};
 use crate::history::History;
-use crate::history::testing::of_notation;
-use crate::linearizability::{Witness, check, first_violation};
+use crate::history::testing::history_from_notation;
+use crate::linearizability::{LinearizabilityWitness, check, first_violation};
 use crate::verdict::Verdict;
 
-fn witness(history: &History) -> Witness {
+fn first_witness(history: &History) -> LinearizabilityWitness {
     let results = check(history);
-    Witness::of(history, first_violation(&results).expect("the history is invalid")).unwrap()
+    LinearizabilityWitness::from_key_result(
+        history,
+        first_violation(&results).expect("the history is invalid"),
+    )
+    .unwrap()
 }
 
-fn text(notation: &str) -> String {
-    witness(&of_notation(notation)).text()
+fn witness_text(notation: &str) -> String {
+    first_witness(&history_from_notation(notation)).text()
 }
 
 #[test]
 fn a_stale_read() {
-    assert_snapshot!(text("2 write 16 1100 1150 \n 3 write 17 1190 1203 \n 5 read 16 1207 1209 \n 4 read 17 1300 1301"), @r"
+    assert_snapshot!(witness_text("2 write 16 1100 1150 \n 3 write 17 1190 1203 \n 5 read 16 1207 1209 \n 4 read 17 1300 1301"), @r"
     key `k` is not linearizable, as these 3 operations show
 
       process 3 finished writing 17 at 1.203 s, but a read that process 5 began later, at 1.207 s, still returned 16
@@ -33,8 +37,8 @@ fn a_stale_read() {
 }
 
 #[test]
-fn a_read_of_nothing_after_a_write() {
-    assert_snapshot!(text("1 write 16 1100 1150 \n 5 read - 1207 1209"), @r"
+fn a_read_of_null_after_a_write() {
+    assert_snapshot!(witness_text("1 write 16 1100 1150 \n 5 read - 1207 1209"), @r"
     key `k` is not linearizable, as these 2 operations show
 
       process 1 finished writing 16 at 1.150 s, but a read that process 5 began later, at 1.207 s, still returned null
@@ -48,7 +52,7 @@ fn a_read_of_nothing_after_a_write() {
 
 #[test]
 fn reads_that_go_back() {
-    assert_snapshot!(text("1 write 1 0 5 \n 2 write 2 10 - \n 3 read 2 20 30 \n 4 read 1 31 40"), @r"
+    assert_snapshot!(witness_text("1 write 1 0 5 \n 2 write 2 10 - \n 3 read 2 20 30 \n 4 read 1 31 40"), @r"
     key `k` is not linearizable, as these 4 operations show
 
       process 3 finished reading 2 at 0.030 s, but a read that process 4 began later, at 0.031 s, still returned 1
@@ -64,7 +68,7 @@ fn reads_that_go_back() {
 
 #[test]
 fn concurrent_writes_seen_in_two_orders() {
-    assert_snapshot!(text("1 write 1 0 100 \n 2 write 2 0 100 \n 3 read 1 10 20 \n 3 read 2 30 40 \n 4 read 1 50 60"), @r"
+    assert_snapshot!(witness_text("1 write 1 0 100 \n 2 write 2 0 100 \n 3 read 1 10 20 \n 3 read 2 30 40 \n 4 read 1 50 60"), @r"
     key `k` is not linearizable, as these 5 operations show
 
       process 3 finished reading 2 at 0.040 s, but a read that process 4 began later, at 0.050 s, still returned 1
@@ -81,7 +85,7 @@ fn concurrent_writes_seen_in_two_orders() {
 
 #[test]
 fn a_phantom() {
-    assert_snapshot!(text("1 write 1 0 5 \n 2 read 99 10 20"), @r"
+    assert_snapshot!(witness_text("1 write 1 0 5 \n 2 read 99 10 20"), @r"
     key `k` is not linearizable, as this operation shows
 
       process 2 read 99 at 0.020 s, but no client wrote that value
@@ -92,8 +96,8 @@ fn a_phantom() {
 }
 
 #[test]
-fn a_refused_write_that_was_read() {
-    assert_snapshot!(text("1 write 1 0 5 fail \n 2 read 1 10 20"), @r"
+fn a_failed_write_that_was_read() {
+    assert_snapshot!(witness_text("1 write 1 0 5 fail \n 2 read 1 10 20"), @r"
     key `k` is not linearizable, as these 2 operations show
 
       process 2 read 1 at 0.020 s, although the write of that value by process 1 failed at 0.005 s
@@ -106,7 +110,7 @@ fn a_refused_write_that_was_read() {
 
 #[test]
 fn a_read_from_the_future() {
-    assert_snapshot!(text("1 read 1 0 5 \n 2 write 1 6 9"), @"
+    assert_snapshot!(witness_text("1 read 1 0 5 \n 2 write 1 6 9"), @"
     key `k` is not linearizable, as these 2 operations show
 
       process 1 read 1 at 0.005 s, before any write of that value had begun
@@ -125,7 +129,7 @@ fn times_are_shown_as_finely_as_they_must_be() {
         r#"{"time":1000000451,"type":"invoke","process":2,"f":"read"}"#,
         r#"{"time":1000000999,"type":"ok","process":2,"f":"read","value":null}"#,
     ];
-    assert_snapshot!(witness(&History::read(lines.join("\n").as_bytes()).unwrap()).text(), @r"
+    assert_snapshot!(first_witness(&History::read(lines.join("\n").as_bytes()).unwrap()).text(), @r"
     the register is not linearizable, as these 2 operations show
 
       process 1 finished writing 1 at 1.000000450 s, but a read that process 2 began later, at 1.000000451 s, still returned null
@@ -138,13 +142,13 @@ fn times_are_shown_as_finely_as_they_must_be() {
 }
 
 #[test]
-fn hostile_text_is_spelled_out_in_the_text_and_kept_in_the_lines() {
+fn control_characters_are_escaped_in_the_text_and_kept_in_the_history() {
     let lines = [
         r#"{"time":1,"type":"invoke","process":1,"f":"read","key":"k\u001b[31m\n`","node":"n\u202e"}"#,
         r#"{"time":2,"type":"ok","process":1,"f":"read","key":"k\u001b[31m\n`","value":"\u009b\u0007 a value that is far too long to be shown in a table"}"#,
     ];
     let history = History::read(lines.join("\n").as_bytes()).unwrap();
-    let witness = witness(&history);
+    let witness = first_witness(&history);
     assert_snapshot!(witness.text(), @r#"
     key `k\u{1b}[31m\u{a}`` is not linearizable, as this operation shows
 
@@ -167,10 +171,10 @@ fn hostile_text_is_spelled_out_in_the_text_and_kept_in_the_lines() {
 
 #[test]
 fn the_lines_are_a_history_with_the_same_witness() {
-    let history = of_notation(
+    let history = history_from_notation(
         "1 write 1 0 5 \n 2 write 2 10 - \n 3 read 2 20 30 \n 4 read 1 31 40 \n 4 read 1 50 60",
     );
-    let first = witness(&history);
+    let first = first_witness(&history);
     assert_snapshot!(String::from_utf8(first.history_lines()).unwrap(), @r#"
     {"index":0,"time":0,"type":"invoke","process":1,"f":"write","key":"k","value":1,"node":"n1","line":1}
     {"index":1,"time":5000000,"type":"ok","process":1,"f":"write","key":"k","value":1,"node":"n1","line":2}
@@ -181,7 +185,7 @@ fn the_lines_are_a_history_with_the_same_witness() {
     {"index":6,"time":40000000,"type":"ok","process":4,"f":"read","key":"k","value":1,"node":"n4","line":7}
     "#);
     let again = History::read(first.history_lines().as_slice()).unwrap();
-    let second = witness(&again);
+    let second = first_witness(&again);
     assert_eq!(second.sentence, first.sentence);
     assert_eq!(second.because, first.because);
     assert_eq!(check(&again)[0].verdict, Verdict::Invalid);
@@ -191,9 +195,9 @@ fn the_lines_are_a_history_with_the_same_witness() {
 fn the_same_history_gives_the_same_bytes() {
     let notation =
         "1 write 1 0 5 \n 2 write 2 6 9 \n 3 read 1 10 20 \n 4 read 1 10 20 \n 5 read 1 10 20";
-    let once = witness(&of_notation(notation));
+    let once = first_witness(&history_from_notation(notation));
     for _ in 0..5 {
-        let again = witness(&of_notation(notation));
+        let again = first_witness(&history_from_notation(notation));
         assert_eq!((again.text(), again.history_lines()), (once.text(), once.history_lines()));
     }
 }
@@ -204,7 +208,7 @@ fn the_witness_of_a_file_whose_lines_are_not_in_order_can_be_read_again() {
     // order. The witness must not copy the line order.
     let file = b"{:index 1, :process 0, :type :ok, :f :read, :value 7}\n{:index 0, :process 0, :type :invoke, :f :read, :value nil}\n";
     let history = read(&file[..], &ReadOptions::default()).unwrap().history;
-    let lines = witness(&history).history_lines();
+    let lines = first_witness(&history).history_lines();
     let again = History::read(lines.as_slice()).unwrap();
     assert_eq!(check(&again)[0].verdict, Verdict::Invalid);
 }

@@ -3,43 +3,45 @@
 
 use std::collections::BTreeMap;
 
-use super::{Rejection, require};
+use super::{RegisterProofError, require};
 use crate::history::History;
-use crate::history::operation::{Function, KeyId, MISMATCH, Operation, Outcome};
+use crate::history::operation::{KeyId, MISMATCH, OpFunction, Operation, Outcome};
 use crate::history::values::ValueId;
 
 /// Verifier for the linearizations of one history, one order per key.
-pub struct Replay<'a> {
+pub struct OrderVerifier<'a> {
     history: &'a History,
     used: Vec<bool>,
     /// Number of operations that each key's order must contain.
-    owed: BTreeMap<Option<KeyId>, usize>,
+    n_required: BTreeMap<Option<KeyId>, usize>,
 }
 
 /// The constraint and update that an operation applies to the register.
-enum Claim {
-    Was(ValueId),
-    WasNot(ValueId),
-    Becomes(ValueId),
-    WasAndBecomes(ValueId, ValueId),
+enum ReplayStep {
+    Equals(ValueId),
+    DiffersFrom(ValueId),
+    Writes(ValueId),
+    Swaps(ValueId, ValueId),
 }
 
-fn claim(history: &History, operation: &Operation) -> Option<Claim> {
+fn replay_step(history: &History, operation: &Operation) -> Option<ReplayStep> {
     let pair = history.values.pair(operation.argument);
     match (operation.f, operation.outcome) {
-        (Function::Read, Outcome::Ok) => {
-            Some(Claim::Was(operation.observed().unwrap_or(ValueId::NULL)))
+        (OpFunction::Read, Outcome::Ok) => {
+            Some(ReplayStep::Equals(operation.observed().unwrap_or(ValueId::NULL)))
         }
-        (Function::Write, Outcome::Ok | Outcome::Unknown) => {
-            Some(Claim::Becomes(operation.argument))
+        (OpFunction::Write, Outcome::Ok | Outcome::Unknown) => {
+            Some(ReplayStep::Writes(operation.argument))
         }
-        (Function::Cas, Outcome::Ok | Outcome::Unknown) => {
-            pair.map(|(expected, new)| Claim::WasAndBecomes(expected, new))
+        (OpFunction::Cas, Outcome::Ok | Outcome::Unknown) => {
+            pair.map(|(expected, new)| ReplayStep::Swaps(expected, new))
         }
-        (Function::Cas, Outcome::Fail) => {
+        (OpFunction::Cas, Outcome::Fail) => {
             match (operation.observed(), history.error_kind(operation)) {
-                (Some(seen), _) => Some(Claim::Was(seen)),
-                (None, None | Some(MISMATCH)) => pair.map(|(expected, _)| Claim::WasNot(expected)),
+                (Some(seen), _) => Some(ReplayStep::Equals(seen)),
+                (None, None | Some(MISMATCH)) => {
+                    pair.map(|(expected, _)| ReplayStep::DiffersFrom(expected))
+                }
                 (None, Some(_)) => None,
             }
         }
@@ -47,26 +49,26 @@ fn claim(history: &History, operation: &Operation) -> Option<Claim> {
     }
 }
 
-impl<'a> Replay<'a> {
+impl<'a> OrderVerifier<'a> {
     /// Creates a verifier, counting the operations that each key's order must contain.
-    pub fn of(history: &'a History) -> Replay<'a> {
-        let mut owed = BTreeMap::new();
+    pub fn new(history: &'a History) -> OrderVerifier<'a> {
+        let mut n_required = BTreeMap::new();
         for operation in &history.operations {
             let known =
-                operation.outcome != Outcome::Unknown && claim(history, operation).is_some();
+                operation.outcome != Outcome::Unknown && replay_step(history, operation).is_some();
             // An unsupported operation cannot appear in any order, so its key is never proved.
-            let foreign = match operation.f {
-                Function::Other(_) => true,
-                Function::Cas => {
+            let is_unsupported = match operation.f {
+                OpFunction::Other(_) => true,
+                OpFunction::Cas => {
                     history.values.pair(operation.argument).is_none()
                         && operation.outcome != Outcome::Fail
                 }
-                Function::Read | Function::Write => false,
+                OpFunction::Read | OpFunction::Write => false,
             };
-            let must = known || foreign;
-            *owed.entry(operation.key).or_default() += usize::from(must);
+            let is_required = known || is_unsupported;
+            *n_required.entry(operation.key).or_default() += usize::from(is_required);
         }
-        Replay { history, used: vec![false; history.operations.len()], owed }
+        OrderVerifier { history, used: vec![false; history.operations.len()], n_required }
     }
 
     /// Replays `order` (indices into [`History::operations`]) as a linearization of the register
@@ -75,16 +77,21 @@ impl<'a> Replay<'a> {
     /// # Errors
     /// If the order omits or repeats an operation, violates real time, or has a read that does not
     /// return the last value written.
-    pub fn order(&mut self, key: Option<KeyId>, order: &[usize]) -> Result<(), Rejection> {
-        let mut owed = self.owed.get(&key).copied().unwrap_or(0);
+    pub fn verify_order(
+        &mut self,
+        key: Option<KeyId>,
+        order: &[usize],
+    ) -> Result<(), RegisterProofError> {
+        let mut n_required = self.n_required.get(&key).copied().unwrap_or(0);
         let (mut value, mut latest_invocation_ns) = (ValueId::NULL, 0);
-        for &place in order {
-            let operation = self.history.operations.get(place);
-            let operation = operation
-                .ok_or(Rejection("the proof's order lists an operation that does not exist"))?;
+        for &index in order {
+            let operation = self.history.operations.get(index);
+            let operation = operation.ok_or(RegisterProofError(
+                "the proof's order lists an operation that does not exist",
+            ))?;
             require(operation.key == key, "the proof's order lists an operation on another key")?;
             require(
-                !std::mem::replace(&mut self.used[place], true),
+                !std::mem::replace(&mut self.used[index], true),
                 "the proof's order lists an operation twice",
             )?;
             latest_invocation_ns = latest_invocation_ns.max(operation.invoked_ns);
@@ -94,19 +101,19 @@ impl<'a> Replay<'a> {
                 "the proof's order violates real-time order: an operation is placed after one \
                  that began after it had returned",
             )?;
-            owed -= usize::from(operation.outcome != Outcome::Unknown).min(owed);
-            match claim(self.history, operation) {
-                Some(Claim::Was(seen)) => require(
+            n_required -= usize::from(operation.outcome != Outcome::Unknown).min(n_required);
+            match replay_step(self.history, operation) {
+                Some(ReplayStep::Equals(seen)) => require(
                     seen == value,
                     "in the proof's order, a read does not return the last value written",
                 )?,
-                Some(Claim::WasNot(expected)) => require(
+                Some(ReplayStep::DiffersFrom(expected)) => require(
                     expected != value,
                     "in the proof's order, a compare-and-set fails although the register \
                          holds the expected value",
                 )?,
-                Some(Claim::Becomes(written)) => value = written,
-                Some(Claim::WasAndBecomes(expected, new)) => {
+                Some(ReplayStep::Writes(written)) => value = written,
+                Some(ReplayStep::Swaps(expected, new)) => {
                     require(
                         expected == value,
                         "in the proof's order, a compare-and-set succeeds although the register \
@@ -115,13 +122,13 @@ impl<'a> Replay<'a> {
                     value = new;
                 }
                 None => {
-                    return Err(Rejection(
+                    return Err(RegisterProofError(
                         "the proof's order lists an operation that neither changes nor observes \
                          the register",
                     ));
                 }
             }
         }
-        require(owed == 0, "the proof's order omits an operation that took effect")
+        require(n_required == 0, "the proof's order omits an operation that took effect")
     }
 }

@@ -3,27 +3,27 @@
 
 use rustc_hash::FxHashSet;
 
-use super::super::budget::{Budget, Meter};
-use super::super::frontier::{Found, Item, Register, search};
-use super::super::meaning::Meaning;
-use super::super::time::{Place, Times};
-use super::super::window::{Window, anchored_value, values_of, windowed};
-use super::{Check, Rejection, require};
+use super::super::budget::{Budget, BudgetMeter};
+use super::super::effect::RegisterEffect;
+use super::super::frontier::{FrontierResult, RegisterItem, RegisterProblem, search};
+use super::super::time::{OperationTimes, RegisterOpRef};
+use super::super::window::{RegisterWindow, anchor_value, involved_values, item_in_window};
+use super::{CertificateVerifier, RegisterProofError, require};
 use crate::history::values::ValueId;
 
-impl Check<'_> {
+impl CertificateVerifier<'_> {
     /// Checks that the window's three cuts are sound and that the remaining operations have no
     /// linearization.
-    pub(super) fn window(&self, window: &Window) -> Result<(), Rejection> {
-        let Window { anchor, unplaceable, ref operations } = *window;
-        let returned = |place: Place| {
-            Ok(self.operation(place)?.is_none_or(|operation| operation.returned_ns().is_some()))
+    pub(super) fn verify_window(&self, window: &RegisterWindow) -> Result<(), RegisterProofError> {
+        let RegisterWindow { anchor, unplaceable, ref operations } = *window;
+        let returned = |index: RegisterOpRef| {
+            Ok(self.operation(index)?.is_none_or(|operation| operation.returned_ns().is_some()))
         };
         require(
             returned(anchor)? && returned(unplaceable)?,
             "the first or last operation of the proof's counterexample never returned",
         )?;
-        let initial = anchored_value(self.history, anchor).ok_or(Rejection(
+        let initial = anchor_value(self.history, anchor).ok_or(RegisterProofError(
             "the first operation of the proof's counterexample neither writes nor observes a \
              value, so the register's starting value is unknown",
         ))?;
@@ -32,77 +32,80 @@ impl Check<'_> {
             "the proof's counterexample lists an operation twice or out of order",
         )?;
         let mut items = Vec::new();
-        for &place in operations {
-            self.operation(place)?;
-            let item = windowed(self.history, place, anchor, unplaceable);
-            items.push(item.ok_or(Rejection(
+        for &index in operations {
+            self.operation(index)?;
+            let item = item_in_window(self.history, index, anchor, unplaceable);
+            items.push(item.ok_or(RegisterProofError(
                 "the proof lists an operation that is outside the time span of its \
                      counterexample",
             ))?);
         }
         let kept: FxHashSet<ValueId> =
-            items.iter().flat_map(|item| values_of(item.meaning)).chain([initial]).collect();
-        let looks_for_others =
-            items.iter().any(|item| matches!(item.meaning, Meaning::SawOther(_)));
-        let places =
+            items.iter().flat_map(|item| involved_values(item.effect)).chain([initial]).collect();
+        let has_failed_cas =
+            items.iter().any(|item| matches!(item.effect, RegisterEffect::ObservedOther(_)));
+        let key_operations =
             (0..).zip(&self.history.operations).filter(|(_, operation)| operation.key == self.key);
-        for (place, _) in
-            places.filter(|&(place, _)| operations.binary_search(&Place::of(place)).is_err())
+        for (index, _) in key_operations
+            .filter(|&(index, _)| operations.binary_search(&RegisterOpRef::new(index)).is_err())
         {
-            let Some(left_out) = windowed(self.history, Place::of(place), anchor, unplaceable)
+            let Some(left_out) =
+                item_in_window(self.history, RegisterOpRef::new(index), anchor, unplaceable)
             else {
                 continue;
             };
-            let bound =
-                looks_for_others || values_of(left_out.meaning).any(|value| kept.contains(&value));
+            let is_relevant = has_failed_cas
+                || involved_values(left_out.effect).any(|value| kept.contains(&value));
             require(
-                left_out.meaning.written().is_none() || !bound,
+                left_out.effect.written().is_none() || !is_relevant,
                 "the proof's counterexample omits a write that could make its operations \
                  linearizable",
             )?;
         }
         require(
-            !has_order(&items, initial),
+            !may_be_linearizable(&items, initial),
             "the operations that the proof gives as a counterexample are linearizable",
         )
     }
 }
 
 /// Largest window, in operations, that is checked by brute force.
-const TRIED_MAX: usize = 20;
+const BRUTE_FORCE_OPERATIONS_MAX: usize = 20;
 
 /// Returns whether `items` have a linearization, by memoised brute force. Larger windows use the
 /// frontier search, which is not an independent check, and count as linearizable if it runs out of
 /// budget.
-fn has_order(items: &[Item], initial: ValueId) -> bool {
-    if items.len() > TRIED_MAX {
-        let register = Register::of(items.iter().copied(), initial);
+fn may_be_linearizable(items: &[RegisterItem], initial: ValueId) -> bool {
+    if items.len() > BRUTE_FORCE_OPERATIONS_MAX {
+        let register = RegisterProblem::new(items.iter().copied(), initial);
         return !matches!(
-            search(&register, &Meter::of(Budget::default(), None)),
-            Found::Invalid(_)
+            search(&register, &BudgetMeter::new(Budget::default(), None)),
+            FrontierResult::Invalid(_)
         );
     }
     let mut tried = FxHashSet::default();
-    let mut open = vec![(0_u32, initial)];
-    while let Some((done, value)) = open.pop() {
-        let left = || (0..items.len()).filter(|place| done >> place & 1 == 0);
-        let first_return_ns =
-            left().map(|place| items[place].returned_ns).min().unwrap_or(Times::NEVER);
-        if first_return_ns == Times::NEVER {
+    let mut stack = vec![(0_u32, initial)];
+    while let Some((done, value)) = stack.pop() {
+        let remaining = || (0..items.len()).filter(|index| done >> index & 1 == 0);
+        let first_return_ns = remaining()
+            .map(|index| items[index].returned_ns)
+            .min()
+            .unwrap_or(OperationTimes::NEVER);
+        if first_return_ns == OperationTimes::NEVER {
             return true;
         }
         if !tried.insert((done, value)) {
             continue;
         }
-        for place in left().filter(|&place| items[place].invoked_ns <= first_return_ns) {
-            let then = match items[place].meaning {
-                Meaning::Wrote(written) => Some(written),
-                Meaning::Saw(seen) => (seen == value).then_some(value),
-                Meaning::SawOther(expected) => (expected != value).then_some(value),
-                Meaning::Replaced(expected, new) => (expected == value).then_some(new),
-                Meaning::Nothing | Meaning::Foreign => None,
+        for index in remaining().filter(|&index| items[index].invoked_ns <= first_return_ns) {
+            let next_value = match items[index].effect {
+                RegisterEffect::Wrote(written) => Some(written),
+                RegisterEffect::Observed(seen) => (seen == value).then_some(value),
+                RegisterEffect::ObservedOther(expected) => (expected != value).then_some(value),
+                RegisterEffect::Replaced(expected, new) => (expected == value).then_some(new),
+                RegisterEffect::NoEffect | RegisterEffect::Unsupported => None,
             };
-            open.extend(then.map(|then| (done | 1 << place, then)));
+            stack.extend(next_value.map(|next_value| (done | 1 << index, next_value)));
         }
     }
     false

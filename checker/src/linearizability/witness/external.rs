@@ -3,51 +3,68 @@
 
 use std::collections::BTreeMap;
 
-use super::model::of_general;
-use super::{Heart, SHOWN_CHARS_MAX, Witness, show};
-use crate::escape::visible;
+use super::model::witness_operation;
+use super::{FailingOperation, LinearizabilityWitness, SHOWN_CHARS_MAX, fill_labels};
+use crate::escape::printable;
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
-use crate::linearizability::general::Counterexample;
-use crate::model::{file_fields, members};
-use crate::seconds::digits_of;
+use crate::linearizability::general::ExternalCounterexample;
+use crate::model::{file_fields, standard_fields};
+use crate::seconds::digits_to_distinguish;
 use crate::sorting::LightSort as _;
 
 /// Maximum characters of a model state quoted in a sentence.
 const STATE_CHARS_MAX: usize = 120;
 
 /// Number of operations sampled to learn which file fields duplicate the table's columns.
-const SAMPLE: usize = 200;
+const SAMPLE_LEN: usize = 200;
 
 /// Fields of invocation and completion lines that the table's columns always cover.
-const BOOKKEEPING: [&str; 3] = ["type", "time", "index"];
+const BOOKKEEPING_FIELDS: [&str; 3] = ["type", "time", "index"];
 
-impl Witness {
-    pub(crate) fn of_external(history: &History, found: &Counterexample) -> Witness {
-        let mut operations: Vec<_> =
-            found.operations.iter().map(|&index| of_general(history, index, None)).collect();
+impl LinearizabilityWitness {
+    pub(crate) fn from_external(
+        history: &History,
+        counterexample: &ExternalCounterexample,
+    ) -> LinearizabilityWitness {
+        let mut operations: Vec<_> = counterexample
+            .operations
+            .iter()
+            .map(|&index| witness_operation(history, index, None))
+            .collect();
         operations.light_sort_by_key(|operation| (operation.invoked_ns, operation.invoke_line));
         let times = operations.iter().flat_map(|it| [Some(it.invoked_ns), it.returned_ns]);
-        let digits = digits_of(&times.flatten().collect::<Vec<u64>>());
-        show(history, &mut operations, digits);
+        let digits = digits_to_distinguish(&times.flatten().collect::<Vec<u64>>());
+        fill_labels(history, &mut operations, digits);
         let sources = member_sources(history);
         let describe = |&index: &usize| {
             let operation = &history.operations[index];
-            (operation.invoke_line(), description(history, operation, &sources))
+            (operation.invoke_line(), describe_with_fields(history, operation, &sources))
         };
-        let descriptions: BTreeMap<u64, String> = found.operations.iter().map(describe).collect();
-        let line = history.operations[found.stuck].invoke_line();
-        let name = Some(found.partition.clone()).filter(|name| !name.is_empty());
-        Witness {
+        let descriptions: BTreeMap<u64, String> =
+            counterexample.operations.iter().map(describe).collect();
+        let line = history.operations[counterexample.stuck].invoke_line();
+        let name = Some(counterexample.partition.clone()).filter(|name| !name.is_empty());
+        LinearizabilityWitness {
             key: None,
             subject: Some((if name.is_some() { "partition" } else { "history" }, name)),
-            breach: None,
-            heart: Some(Heart { line, words: "not allowed by the model".to_owned(), gap: None }),
+            violation: None,
+            heart: Some(FailingOperation {
+                line,
+                words: "not allowed by the model".to_owned(),
+                gap: None,
+            }),
             sentence: format!(
                 "the model allows no order of operations that includes `{}` on line {line}",
                 descriptions[&line]
             ),
-            because: [Some(refused_states(found)), extent(found)].into_iter().flatten().collect(),
+            because: [
+                Some(describe_rejecting_states(counterexample)),
+                describe_assumptions(counterexample),
+            ]
+            .into_iter()
+            .flatten()
+            .collect(),
             operations,
             digits,
             clock_error_ns: history.clock_error_ns(),
@@ -66,9 +83,10 @@ impl Witness {
     }
 }
 
-fn refused_states(found: &Counterexample) -> String {
-    let states: Vec<String> = found.states.iter().map(|it| visible(it, STATE_CHARS_MAX)).collect();
-    let which = match found.state_count {
+fn describe_rejecting_states(counterexample: &ExternalCounterexample) -> String {
+    let states: Vec<String> =
+        counterexample.states.iter().map(|it| printable(it, STATE_CHARS_MAX)).collect();
+    let which = match counterexample.state_count {
         1 => "the state".to_owned(),
         count if count == states.len() => format!("each of these {count} states:"),
         count => format!("each of {count} states, such as"),
@@ -81,8 +99,8 @@ fn refused_states(found: &Counterexample) -> String {
 }
 
 /// Describes which operations the counterexample relies on besides those shown.
-fn extent(found: &Counterexample) -> Option<String> {
-    match (found.assumed, found.operations.len()) {
+fn describe_assumptions(counterexample: &ExternalCounterexample) -> Option<String> {
+    match (counterexample.n_assumed, counterexample.operations.len()) {
         (0, 1) => None,
         (0, _) => Some(
             "the operations below contradict each other, regardless of which other operations \
@@ -104,10 +122,10 @@ fn extent(found: &Counterexample) -> Option<String> {
 /// value.
 fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
     let mut counts: BTreeMap<&'static str, BTreeMap<&str, usize>> = BTreeMap::new();
-    for operation in history.operations.iter().take(SAMPLE) {
+    for operation in history.operations.iter().take(SAMPLE_LEN) {
         let (fields, _) = file_fields(history, operation);
-        for (member, json) in members(history, operation) {
-            for (name, _) in fields.iter().filter(|field| is_same(&field.1, &json)) {
+        for (member, json) in standard_fields(history, operation) {
+            for (name, _) in fields.iter().filter(|field| has_same_value(&field.1, &json)) {
                 *counts.entry(member).or_default().entry(name).or_default() += 1;
             }
         }
@@ -120,36 +138,40 @@ fn member_sources(history: &History) -> BTreeMap<&'static str, &str> {
 
 /// Returns whether a file field has the same value as a member. Keys are strings even where the
 /// file has numbers.
-fn is_same(field: &str, member: &str) -> bool {
+fn has_same_value(field: &str, member: &str) -> bool {
     let parsed = |json| serde_json::from_str::<serde_json::Value>(json).ok();
     member != "null" && (field == member.trim_matches('"') || parsed(field) == parsed(member))
 }
 
 /// Formats function, key, input, output and any remaining fields, as in
 /// `put a "new" -> true if_match="e1"`.
-fn description(history: &History, operation: &Operation, sources: &BTreeMap<&str, &str>) -> String {
-    let short = |text: &str| visible(text, SHOWN_CHARS_MAX);
-    let members = members(history, operation);
-    let mut words = vec![short(history.function(operation))];
-    words.extend(history.key(operation).map(short));
-    let input = history.shown_value(operation.argument);
-    words.extend((input != "null").then(|| short(&input)));
+fn describe_with_fields(
+    history: &History,
+    operation: &Operation,
+    sources: &BTreeMap<&str, &str>,
+) -> String {
+    let short = |text: &str| printable(text, SHOWN_CHARS_MAX);
+    let members = standard_fields(history, operation);
+    let mut parts = vec![short(history.function(operation))];
+    parts.extend(history.key(operation).map(short));
+    let input = history.display_value(operation.argument);
+    parts.extend((input != "null").then(|| short(&input)));
     let output = operation.observed().filter(|_| operation.outcome != Outcome::Unknown);
-    if let Some(output) = output.map(|value| history.shown_value(value))
+    if let Some(output) = output.map(|value| history.display_value(value))
         && (input == "null" || output != input && output != "null")
     {
-        words.push(format!("-> {}", short(&output)));
+        parts.push(format!("-> {}", short(&output)));
     }
     for (name, json) in file_fields(history, operation).0 {
         let repeats = |(member, value): &(&str, String)| {
             *member != "_error"
                 && sources.get(member) == Some(&name)
-                && (json == *value || is_same(&json, value))
+                && (json == *value || has_same_value(&json, value))
         };
-        if !BOOKKEEPING.contains(&name) && !members.iter().any(repeats) {
-            words.push(format!("{}={}", short(name), short(&json)));
+        if !BOOKKEEPING_FIELDS.contains(&name) && !members.iter().any(repeats) {
+            parts.push(format!("{}={}", short(name), short(&json)));
         }
     }
-    words.extend((operation.outcome == Outcome::Fail).then(|| "(failed)".to_owned()));
-    words.join(" ")
+    parts.extend((operation.outcome == Outcome::Fail).then(|| "(failed)".to_owned()));
+    parts.join(" ")
 }

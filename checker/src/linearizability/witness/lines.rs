@@ -3,16 +3,16 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{Outcome, Witness, WitnessOperation};
+use super::{LinearizabilityWitness, Outcome, WitnessRow};
 use crate::history::event::EventType;
-use crate::history::mark::Clock;
+use crate::history::mark::HistoryClock;
 use crate::history::read::FORMAT_VERSION;
 use crate::sorting::LightSort as _;
 
 /// One event of `witness.jsonl`. The value is kept verbatim, and `line` is its line in the original
 /// file.
 #[derive(Serialize)]
-struct Line<'a> {
+struct WitnessLine<'a> {
     index: usize,
     time: u64,
     #[serde(rename = "type")]
@@ -25,7 +25,7 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<Error<'a>>,
+    error: Option<CasError<'a>>,
     #[serde(rename = "seek-to-beginning?", skip_serializing_if = "std::ops::Not::not")]
     seeks: bool,
     line: u64,
@@ -33,7 +33,7 @@ struct Line<'a> {
 
 /// The error of a failed compare-and-set, which determines what the failure reveals.
 #[derive(Serialize)]
-struct Error<'a> {
+struct CasError<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -43,30 +43,33 @@ struct Error<'a> {
 /// A header with only the fields that affect the verdict. The run's own header would enable the
 /// rules for complete runs.
 #[derive(Serialize)]
-struct Header<'a> {
+struct WitnessHeader<'a> {
     squall_history: u32,
-    clock: Clock,
+    clock: HistoryClock,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     numbered: &'a [&'static str],
 }
 
-impl Witness {
+impl LinearizabilityWitness {
     /// Returns the contents of `witness.jsonl`. Events are sorted by time, and by operation at
     /// equal times, so that no process has two pending operations. (File order would not do: an EDN
     /// file may be sorted by anything.) Indeterminate operations get no completion. A header is
     /// written only for a clock error, or if results could be mistaken for echoed arguments.
     pub fn history_lines(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        let numbered = self.listed();
+        let numbered = self.numbered_for_header();
         if self.clock_error_ns > 0 || !numbered.is_empty() {
-            let clock = Clock { error_ns: self.clock_error_ns, ..Clock::default() };
-            push(&mut out, &Header { squall_history: FORMAT_VERSION, clock, numbered });
+            let clock = HistoryClock { error_ns: self.clock_error_ns, ..HistoryClock::default() };
+            push_json_line(
+                &mut out,
+                &WitnessHeader { squall_history: FORMAT_VERSION, clock, numbered },
+            );
         }
         let mut events: Vec<(u64, usize, bool, u64, EventType)> = Vec::new();
-        for (place, operation) in self.operations.iter().enumerate() {
+        for (position, operation) in self.operations.iter().enumerate() {
             events.push((
                 operation.invoked_ns,
-                place,
+                position,
                 false,
                 operation.invoke_line,
                 EventType::Invoke,
@@ -84,18 +87,20 @@ impl Witness {
                 operation
                     .complete_line
                     .zip(completion)
-                    .map(|(line, kind)| (returned_ns, place, true, line, kind)),
+                    .map(|(line, kind)| (returned_ns, position, true, line, kind)),
             );
         }
-        events.light_sort_by_key(|&(time_ns, place, completes, ..)| (time_ns, place, completes));
-        for (index, (_, place, _, line, kind)) in events.into_iter().enumerate() {
-            self.push_event(&mut out, index, line, &self.operations[place], kind);
+        events.light_sort_by_key(|&(time_ns, position, completes, ..)| {
+            (time_ns, position, completes)
+        });
+        for (index, (_, position, _, line, kind)) in events.into_iter().enumerate() {
+            self.push_event(&mut out, index, line, &self.operations[position], kind);
         }
         out
     }
 
     /// Returns the functions that the header must list as returning counter values.
-    fn listed(&self) -> &[&'static str] {
+    fn numbered_for_header(&self) -> &[&'static str] {
         let is_needed = self.operations.iter().any(|operation| self.looks_like_echo(operation));
         if is_needed { &self.numbered } else { &[] }
     }
@@ -105,7 +110,7 @@ impl Witness {
         out: &mut Vec<u8>,
         index: usize,
         line: u64,
-        operation: &WitnessOperation,
+        operation: &WitnessRow,
         kind: EventType,
     ) {
         let time = match kind {
@@ -113,7 +118,7 @@ impl Witness {
             _ => operation.returned_ns.unwrap_or(operation.invoked_ns),
         };
         if let Some(held) = &operation.stands_for_write {
-            let write = WitnessOperation {
+            let write = WitnessRow {
                 f: "write".to_owned(),
                 value: held.clone(),
                 stands_for_write: None,
@@ -121,26 +126,27 @@ impl Witness {
             };
             return self.push_event(out, index, line, &write, kind);
         }
-        let says_value = operation.f != "read" || kind == EventType::Ok;
+        let has_value = operation.f != "read" || kind == EventType::Ok;
         let value = match &operation.asked {
-            Some(asked) if kind == EventType::Invoke => asked,
+            Some(argument) if kind == EventType::Invoke => argument,
             _ => &operation.value,
         };
         // A merged sum of adds has no returned counter value.
-        let is_silent = operation.folded > 0 && kind == EventType::Ok && !self.numbered.is_empty();
-        let says_value = !is_silent && (says_value || operation.asked.is_some());
-        let value: Option<&RawValue> = serde_json::from_str(value).ok().filter(|_| says_value);
+        let omits_result =
+            operation.folded > 0 && kind == EventType::Ok && !self.numbered.is_empty();
+        let has_value = !omits_result && (has_value || operation.asked.is_some());
+        let value: Option<&RawValue> = serde_json::from_str(value).ok().filter(|_| has_value);
         let seen: Option<&RawValue> =
             operation.seen.as_deref().and_then(|seen| serde_json::from_str(seen).ok());
         let error_kind = operation.error_kind.as_deref();
         let error = (operation.f == "cas"
             && kind == EventType::Fail
             && (seen.is_some() || error_kind.is_some()))
-        .then_some(Error { kind: error_kind, seen });
+        .then_some(CasError { kind: error_kind, seen });
         let (f, process) = (operation.f.as_str(), operation.process);
-        push(
+        push_json_line(
             out,
-            &Line {
+            &WitnessLine {
                 index,
                 time,
                 kind,
@@ -157,7 +163,7 @@ impl Witness {
     }
 }
 
-fn push(out: &mut Vec<u8>, line: &impl Serialize) {
+fn push_json_line(out: &mut Vec<u8>, line: &impl Serialize) {
     serde_json::to_writer(&mut *out, line)
         .expect("a vector takes every byte and our fields have string keys");
     out.push(b'\n');

@@ -3,84 +3,93 @@
 
 use std::collections::BTreeSet;
 
-use super::{Witness, WitnessOperation, claims, show};
+use super::{LinearizabilityWitness, WitnessRow, claims, fill_labels};
 use crate::history::History;
 use crate::history::operation::{Operation, Outcome};
 use crate::invariants;
 use crate::linearizability::Options;
 use crate::linearizability::general::{
-    Answer, Claim, EXTERNAL_ALGORITHM, ModelResult, Refusal, check_model_of,
+    EXTERNAL_ALGORITHM, ModelResult, ModelVerdict, Refutation, ViolationClaim, check_custom_model,
 };
-use crate::model::{Call, Counter, CounterOp, Echoes, Model, ModelChoice, ReturningCounter, Value};
+use crate::model::{
+    CounterModel, CounterOp, EchoFilter, Model, ModelCall, ModelChoice, ModelValue,
+    ReturningCounter,
+};
 use crate::sorting::LightSort as _;
 
-impl Witness {
+impl LinearizabilityWitness {
     /// Builds the witness of an object checked against `choice`, or returns `None` unless it is
     /// invalid.
-    pub fn of_model(
+    pub fn from_model_result(
         history: &History,
         choice: ModelChoice,
         result: &ModelResult,
-    ) -> Option<Witness> {
-        let Answer::Invalid(refusal) = &result.answer else { return None };
+    ) -> Option<LinearizabilityWitness> {
+        let ModelVerdict::Invalid(refutation) = &result.answer else { return None };
         // An external model's witness can be built only during the check.
         if result.algorithm == EXTERNAL_ALGORITHM {
             return None;
         }
         if choice.is_invariant() {
-            return Witness::of_invariant(history, choice, result);
+            return LinearizabilityWitness::from_invariant_result(history, choice, result);
         }
         if choice == ModelChoice::Counter
-            && let Some(breach) = invariants::contradiction(history, &result.places)
+            && let Some(violation) = invariants::find_counter_violation(history, &result.places)
         {
-            return Some(Witness::of_breach(history, choice, result, breach));
+            return Some(LinearizabilityWitness::from_violation(
+                history, choice, result, violation,
+            ));
         }
         let is_plain = choice == ModelChoice::PlainCounter;
         let choice = if is_plain { ModelChoice::Counter } else { choice };
-        let claim = Claim::of(history, choice, &result.places, refusal);
-        let words = claims::Words::of(history, &result.places, refusal, claim.as_ref());
+        let claim = ViolationClaim::find(history, choice, &result.places, refutation);
+        let explainer =
+            claims::ClaimExplainer::new(history, &result.places, refutation, claim.as_ref());
         let mut operations = match &claim {
-            Some(Claim::OutOfBounds { read }) => additions(history, &result.places, *read),
+            Some(ViolationClaim::OutOfBounds { read }) => {
+                counter_read_operations(history, &result.places, *read)
+            }
             Some(claim) => {
                 let kept = kept_values(claim);
-                let places = words.operations(claim).into_iter();
-                places.map(|place| of_general(history, place, kept.as_deref())).collect()
+                let indices = explainer.evidence(claim).into_iter();
+                indices.map(|index| witness_operation(history, index, kept.as_deref())).collect()
             }
             None if choice == ModelChoice::Counter && !is_plain => {
-                let places = returning_windows(history, result, refusal).into_iter();
-                places.map(|place| of_general(history, place, None)).collect()
+                let indices = windows_for_both_conventions(history, result, refutation).into_iter();
+                indices.map(|index| witness_operation(history, index, None)).collect()
             }
-            None => of_window(history, choice, refusal),
+            None => window_operations(history, choice, refutation),
         };
-        number_processes(&mut operations);
-        operations.light_sort_by_key(|operation: &WitnessOperation| {
+        assign_fresh_processes(&mut operations);
+        operations.light_sort_by_key(|operation: &WitnessRow| {
             (operation.invoked_ns, operation.invoke_line)
         });
-        show(history, &mut operations, words.digits);
+        fill_labels(history, &mut operations, explainer.digits);
         let key = result.key.and_then(|key| history.keys.get(key.index()));
-        Some(Witness {
+        Some(LinearizabilityWitness {
             key: key.map(str::to_owned),
-            subject: Some(subject(choice, key, &result.name)),
-            breach: is_of_transactions(history, choice).then_some("is not strictly serializable"),
-            heart: Some(words.heart()),
+            subject: Some(object_subject(choice, key, &result.name)),
+            violation: is_transactional(history, choice).then_some("is not strictly serializable"),
+            heart: Some(explainer.failing_operation()),
             operations,
-            sentence: words.sentence(),
-            because: words.because(),
-            digits: words.digits,
+            sentence: explainer.sentence(),
+            because: explainer.supporting_facts(),
+            digits: explainer.digits,
             clock_error_ns: history.clock_error_ns(),
             spellings: Vec::new(),
             seeks: Vec::new(),
-            numbered: if is_plain { Vec::new() } else { numbered(history, choice) },
+            numbered: if is_plain { Vec::new() } else { numbered_functions(history, choice) },
             descriptions: Default::default(),
         })
     }
 }
 
 /// Returns the functions whose results the model treated as counter values.
-pub(super) fn numbered(history: &History, choice: ModelChoice) -> Vec<&'static str> {
+pub(super) fn numbered_functions(history: &History, choice: ModelChoice) -> Vec<&'static str> {
     match choice {
         ModelChoice::Counter | ModelChoice::TolerantCounter => {
-            Echoes::among(history, history.operations.iter()).numbered()
+            EchoFilter::from_operations(history, history.operations.iter())
+                .value_returning_functions()
         }
         _ => Vec::new(),
     }
@@ -88,27 +97,30 @@ pub(super) fn numbered(history: &History, choice: ModelChoice) -> Vec<&'static s
 
 /// Returns the operations that refute a counter whose adds return numbers, under both conventions:
 /// returning the new value and returning the old one.
-fn returning_windows(
+fn windows_for_both_conventions(
     history: &History,
     result: &ModelResult,
-    refusal: &Refusal,
+    refutation: &Refutation,
 ) -> BTreeSet<usize> {
-    let mut places: BTreeSet<usize> = refusal.window.iter().copied().collect();
-    if Echoes::has_number(history, &result.places) {
+    let mut indices: BTreeSet<usize> = refutation.window.iter().copied().collect();
+    if EchoFilter::any_returns_value(history, &result.places) {
         for after in [true, false] {
-            let all =
-                check_model_of(history, &ReturningCounter::of(history, after), &Options::default());
+            let all = check_custom_model(
+                history,
+                &ReturningCounter::new(history, after),
+                &Options::default(),
+            );
             let own = all.into_iter().find(|other| other.key == result.key);
-            if let Some(ModelResult { answer: Answer::Invalid(refusal), .. }) = own {
-                places.extend(refusal.window);
+            if let Some(ModelResult { answer: ModelVerdict::Invalid(refutation), .. }) = own {
+                indices.extend(refutation.window);
             }
         }
     }
-    places
+    indices
 }
 
 /// Gives each merged operation an unused process number, since it belongs to no single process.
-pub(super) fn number_processes(operations: &mut [WitnessOperation]) {
+pub(super) fn assign_fresh_processes(operations: &mut [WitnessRow]) {
     let free = operations.iter().map(|operation| operation.process).max().unwrap_or_default();
     let folded = operations.iter_mut().filter(|operation| operation.folded > 0);
     for (process, folded) in (free.saturating_add(1)..).zip(folded) {
@@ -118,13 +130,13 @@ pub(super) fn number_processes(operations: &mut [WitnessOperation]) {
 
 /// Returns whether the history has multi-key transactions, for which the property checked is strict
 /// serializability.
-pub(crate) fn is_of_transactions(history: &History, choice: ModelChoice) -> bool {
+pub(crate) fn is_transactional(history: &History, choice: ModelChoice) -> bool {
     choice == ModelChoice::Kv && history.functions.find("txn").is_some()
 }
 
 /// Returns the noun and name for an object, as in "queue `q`" or "group of keys `a, b`". The caller
 /// must escape the name.
-pub(super) fn subject(
+pub(super) fn object_subject(
     choice: ModelChoice,
     key: Option<&str>,
     names: &str,
@@ -137,56 +149,65 @@ pub(super) fn subject(
 }
 
 /// Returns the values that a set claim is about. The witness shows only these in each read.
-fn kept_values(claim: &Claim) -> Option<Vec<Value>> {
+fn kept_values(claim: &ViolationClaim) -> Option<Vec<ModelValue>> {
     let values: Vec<&String> = match claim {
-        Claim::NeverAdded { value, .. }
-        | Claim::Missing { value, .. }
-        | Claim::ListedTwice { value, .. } => vec![value],
-        Claim::Overtaken { lacks, saw, .. } => vec![lacks, saw],
-        Claim::Forked { only_one, only_other, .. } => vec![only_one, only_other],
+        ViolationClaim::NeverAdded { value, .. }
+        | ViolationClaim::Missing { value, .. }
+        | ViolationClaim::ListedTwice { value, .. } => vec![value],
+        ViolationClaim::Overtaken { lacks, saw, .. } => vec![lacks, saw],
+        ViolationClaim::Forked { only_one, only_other, .. } => vec![only_one, only_other],
         _ => return None,
     };
-    Some(values.into_iter().map(|value| Value::of_json(value)).collect())
+    Some(values.into_iter().map(|value| ModelValue::from_json(value)).collect())
 }
 
-fn of_window(history: &History, choice: ModelChoice, refusal: &Refusal) -> Vec<WitnessOperation> {
-    let kept = refusal.values.as_deref().filter(|_| choice == ModelChoice::Set);
-    refusal.window.iter().map(|&place| of_general(history, place, kept)).collect()
+fn window_operations(
+    history: &History,
+    choice: ModelChoice,
+    refutation: &Refutation,
+) -> Vec<WitnessRow> {
+    let kept = refutation.values.as_deref().filter(|_| choice == ModelChoice::Set);
+    refutation.window.iter().map(|&index| witness_operation(history, index, kept)).collect()
 }
 
 /// Builds the witness operation at `index` with its argument and result. A set read shows only the
 /// `kept` elements.
-pub(super) fn of_general(
+pub(super) fn witness_operation(
     history: &History,
-    place: usize,
-    kept: Option<&[Value]>,
-) -> WitnessOperation {
-    let operation = &history.operations[place];
-    let observed = operation.observed().map(|seen| Value::of(history, seen));
-    let seen = observed
-        .map_or_else(|| "null".to_owned(), |seen| projected(operation, history, seen, kept));
-    let seen = history.shown_text(&seen).into_owned();
+    index: usize,
+    kept: Option<&[ModelValue]>,
+) -> WitnessRow {
+    let operation = &history.operations[index];
+    let observed = operation.observed().map(|seen| ModelValue::from_id(history, seen));
+    let seen = observed.map_or_else(
+        || "null".to_owned(),
+        |seen| project_read_result(operation, history, seen, kept),
+    );
+    let seen = history.display_json(&seen).into_owned();
     let failed = operation.outcome == Outcome::Fail;
-    WitnessOperation {
+    WitnessRow {
         key: history.key(operation).map(str::to_owned),
         f: history.function(operation).to_owned(),
         asked: Some(history.value(operation.argument).into_owned()),
         seen: (failed && operation.observed().is_some()).then(|| seen.clone()),
         value: seen,
-        ..WitnessOperation::of(history, operation)
+        ..WitnessRow::from_operation(history, operation)
     }
 }
 
-fn projected(
+fn project_read_result(
     operation: &Operation,
     history: &History,
-    seen: Value,
-    kept: Option<&[Value]>,
+    seen: ModelValue,
+    kept: Option<&[ModelValue]>,
 ) -> String {
     match (kept, seen.members()) {
         (Some(kept), Some(items)) if history.function(operation) == "read" => {
-            let items: Vec<String> =
-                items.iter().filter(|item| kept.contains(item)).map(Value::to_string).collect();
+            let items: Vec<String> = items
+                .iter()
+                .filter(|item| kept.contains(item))
+                .map(ModelValue::to_string)
+                .collect();
             format!("[{}]", items.join(","))
         }
         _ => seen.to_string(),
@@ -195,63 +216,66 @@ fn projected(
 
 /// Returns a counter read and up to two merged adds that a person can sum: those that certainly
 /// preceded the read, and the uncertain ones in the direction of its error.
-fn additions(history: &History, places: &[u32], read: usize) -> Vec<WitnessOperation> {
-    let finite = |operation: &Operation| {
+fn counter_read_operations(history: &History, indices: &[u32], read: usize) -> Vec<WitnessRow> {
+    let latest_effect_ns = |operation: &Operation| {
         operation.returned_ns().map(|ns| ns.saturating_add(history.clock_error_ns()))
     };
-    let of_read = &history.operations[read];
-    let (mut certain, mut possible) = (Folded::default(), [Folded::default(), Folded::default()]);
-    for &place in places {
-        let operation = &history.operations[place as usize];
-        let op = Counter.read(&Call::of(history, operation)).ok().flatten();
-        let begun =
-            operation.outcome != Outcome::Fail && Some(operation.invoked_ns) <= finite(of_read);
+    let read_op = &history.operations[read];
+    let (mut certain, mut possible) =
+        (MergedAdds::default(), [MergedAdds::default(), MergedAdds::default()]);
+    for &index in indices {
+        let operation = &history.operations[index as usize];
+        let op = CounterModel.read(&ModelCall::from_operation(history, operation)).ok().flatten();
+        let begun = operation.outcome != Outcome::Fail
+            && Some(operation.invoked_ns) <= latest_effect_ns(read_op);
         let Some(CounterOp::Add(amount)) = op.filter(|_| begun) else {
             continue;
         };
-        let before =
-            operation.outcome == Outcome::Ok && finite(operation) < Some(of_read.invoked_ns);
+        let before = operation.outcome == Outcome::Ok
+            && latest_effect_ns(operation) < Some(read_op.invoked_ns);
         let folded = if before { &mut certain } else { &mut possible[usize::from(amount > 0)] };
-        folded.take(place as usize, operation, amount);
+        folded.push(index as usize, operation, amount);
     }
-    let seen =
-        of_read.observed().and_then(|seen| Value::of(history, seen).integer()).unwrap_or_default();
+    let seen = read_op
+        .observed()
+        .and_then(|seen| ModelValue::from_id(history, seen).integer())
+        .unwrap_or_default();
     let [fewer, more] = possible;
     // For a read that is too low only negative uncertain adds matter; for one too high, only
     // positive ones.
     let possible = if i128::from(seen) < certain.sum + fewer.sum { fewer } else { more };
-    let mut operations = vec![of_general(history, read, None)];
-    operations.extend(certain.operation(history, true));
-    operations.extend(possible.operation(history, false));
+    let mut operations = vec![witness_operation(history, read, None)];
+    operations.extend(certain.to_operation(history, true));
+    operations.extend(possible.to_operation(history, false));
     operations
 }
 
 /// Merges the counter adds at `index` and `more` into one witness operation.
-pub(super) fn sum_of(history: &History, place: usize, more: &[usize]) -> WitnessOperation {
-    let (mut sum, mut certain) = (Folded::default(), true);
-    for &place in more.iter().chain([&place]) {
-        let operation = &history.operations[place];
-        let op = Counter.read(&Call::of(history, operation)).ok().flatten();
+pub(super) fn merge_adds(history: &History, index: usize, more: &[usize]) -> WitnessRow {
+    let (mut sum, mut certain) = (MergedAdds::default(), true);
+    for &index in more.iter().chain([&index]) {
+        let operation = &history.operations[index];
+        let op = CounterModel.read(&ModelCall::from_operation(history, operation)).ok().flatten();
         if let Some(CounterOp::Add(amount)) = op {
-            sum.take(place, operation, amount);
+            sum.push(index, operation, amount);
             certain &= operation.outcome == Outcome::Ok;
         }
     }
-    sum.operation(history, certain).unwrap_or_else(|| of_general(history, place, None))
+    sum.to_operation(history, certain).unwrap_or_else(|| witness_operation(history, index, None))
 }
 
 /// Accumulates counter adds that the witness shows as one operation.
 #[derive(Default)]
-struct Folded {
-    places: Vec<usize>,
+struct MergedAdds {
+    indices: Vec<usize>,
     sum: i128,
     invoked_ns: Option<u64>,
     returned_ns: Option<u64>,
 }
 
-impl Folded {
-    fn take(&mut self, place: usize, operation: &Operation, amount: i64) {
-        self.places.push(place);
+impl MergedAdds {
+    fn push(&mut self, index: usize, operation: &Operation, amount: i64) {
+        self.indices.push(index);
         self.sum += i128::from(amount);
         self.invoked_ns =
             Some(self.invoked_ns.map_or(operation.invoked_ns, |ns| ns.min(operation.invoked_ns)));
@@ -260,18 +284,18 @@ impl Folded {
 
     /// Returns the sum as one operation. A single add is returned unchanged, and no add gives
     /// `None`.
-    fn operation(&self, history: &History, certain: bool) -> Option<WitnessOperation> {
-        let first = of_general(history, *self.places.first()?, None);
-        if self.places.len() == 1 {
+    fn to_operation(&self, history: &History, certain: bool) -> Option<WitnessRow> {
+        let first = witness_operation(history, *self.indices.first()?, None);
+        if self.indices.len() == 1 {
             return Some(first);
         }
-        let lines = self.places.iter().map(|&place| &history.operations[place]);
+        let lines = self.indices.iter().map(|&index| &history.operations[index]);
         let complete_line = lines.filter_map(Operation::complete_line).max();
-        Some(WitnessOperation {
+        Some(WitnessRow {
             f: "add".to_owned(),
             asked: Some(self.sum.to_string()),
             value: self.sum.to_string(),
-            folded: self.places.len(),
+            folded: self.indices.len(),
             node: None,
             invoked_ns: self.invoked_ns.unwrap_or_default(),
             returned_ns: self.returned_ns.filter(|_| certain),

@@ -1,37 +1,39 @@
 //! Restores the details that normalisation removed, so that a witness quotes the original file.
 
-use super::{SHOWN_CHARS_MAX, Witness, WitnessOperation};
-use crate::escape::visible;
+use super::{LinearizabilityWitness, SHOWN_CHARS_MAX, WitnessRow};
+use crate::escape::printable;
 use crate::history::History;
-use crate::history::annotations::Annotations;
+use crate::history::annotations::HistoryAnnotations;
 use crate::history::operation::{Operation, Outcome};
 
 /// Maximum number of operations whose fields are quoted.
 const QUOTED_MAX: usize = 8;
 
-impl Witness {
+impl LinearizabilityWitness {
     /// The witness with the values as the file has them, and with the fields that gave its operations
     /// their meaning.
     ///
     /// `edn_text` converts a value from JSON to EDN, for a history that was read from EDN.
-    pub(crate) fn quoting_file(
+    pub(crate) fn with_file_notation(
         mut self,
         history: &History,
         edn_text: fn(&str) -> String,
-    ) -> Witness {
+    ) -> LinearizabilityWitness {
         let Some(annotations) = history.annotations() else { return self };
-        let find = |shown: &WitnessOperation| {
+        let find = |witness_op: &WitnessRow| {
             let mut operations = history.operations.iter();
-            operations
-                .find(|it| (it.invoke_line(), it.process) == (shown.invoke_line, shown.process))
+            operations.find(|it| {
+                (it.invoke_line(), it.process) == (witness_op.invoke_line, witness_op.process)
+            })
         };
         // The last operations are the ones that contradict the others, so quote those.
         let last = self.operations.len().saturating_sub(QUOTED_MAX);
         let operations = self.operations[last..].iter().filter_map(find);
-        self.because.extend(operations.filter_map(|it| quote(history, annotations, it)));
+        self.because
+            .extend(operations.filter_map(|it| describe_source_fields(history, annotations, it)));
         let mut is_respelled = false;
-        for shown in self.operations.iter_mut().filter(|shown| shown.folded == 0) {
-            is_respelled |= restore_values(history, annotations, shown).is_some();
+        for witness_op in self.operations.iter_mut().filter(|witness_op| witness_op.folded == 0) {
+            is_respelled |= restore_values(history, annotations, witness_op).is_some();
         }
         if is_respelled {
             let note = "values are shown as written in the history, but different notations of the same \
@@ -39,36 +41,41 @@ impl Witness {
             self.because.push(note.to_owned());
         }
         if annotations.is_edn {
-            self.spell_as_edn(edn_text);
+            self.use_edn_notation(edn_text);
         }
         self
     }
 
     /// Rewrites keywords, sets and maps from their internal JSON form into EDN notation.
-    fn spell_as_edn(&mut self, edn_text: fn(&str) -> String) {
+    fn use_edn_notation(&mut self, edn_text: fn(&str) -> String) {
         let values = self.operations.iter().flat_map(|it| [Some(&it.value), it.asked.as_ref()]);
         let values = values.flatten().filter(|json| json.contains('{') || json.contains("\":"));
         let spelling = |json: &String| {
-            (visible(json, SHOWN_CHARS_MAX), visible(&edn_text(json), SHOWN_CHARS_MAX))
+            (printable(json, SHOWN_CHARS_MAX), printable(&edn_text(json), SHOWN_CHARS_MAX))
         };
         let mut spellings: Vec<(String, String)> = values.map(spelling).collect();
         // Replace longer values first, because one value may contain another.
         spellings.sort_unstable_by(|one, other| (other.0.len(), one).cmp(&(one.0.len(), other)));
         spellings.dedup();
         self.spellings = spellings;
-        self.sentence = self.respelled(self.sentence.clone());
-        self.because = self.because.iter().map(|line| self.respelled(line.clone())).collect();
+        self.sentence = self.to_file_notation(self.sentence.clone());
+        self.because =
+            self.because.iter().map(|line| self.to_file_notation(line.clone())).collect();
     }
 
     /// Returns `text` with the witness's values in the file's notation.
-    pub(super) fn respelled(&self, text: String) -> String {
+    pub(super) fn to_file_notation(&self, text: String) -> String {
         self.spellings.iter().fold(text, |text, (json, edn)| text.replace(json, edn))
     }
 }
 
 /// Describes an operation's origin and the extra fields that affected its meaning, if any.
-fn quote(history: &History, annotations: &Annotations, operation: &Operation) -> Option<String> {
-    let shown = |text| visible(text, SHOWN_CHARS_MAX);
+fn describe_source_fields(
+    history: &History,
+    annotations: &HistoryAnnotations,
+    operation: &Operation,
+) -> Option<String> {
+    let shown = |text| printable(text, SHOWN_CHARS_MAX);
     let is_applied =
         |(name, json): &(&str, &str)| annotations.applied_fields.contains(*name) && *json != "null";
     let mut fields: Vec<String> = Vec::new();
@@ -90,13 +97,15 @@ fn quote(history: &History, annotations: &Annotations, operation: &Operation) ->
 /// Restores the values that `--values alike` normalised. Returns `None` if it changed none.
 fn restore_values(
     history: &History,
-    annotations: &Annotations,
-    shown: &mut WitnessOperation,
+    annotations: &HistoryAnnotations,
+    witness_op: &mut WitnessRow,
 ) -> Option<()> {
-    let (argument, result) = annotations.recorded_values(shown.invoke_line, shown.process)?;
+    let (argument, result) =
+        annotations.original_values(witness_op.invoke_line, witness_op.process)?;
     let [argument, result] = [argument, result].map(|it| history.value(it).into_owned());
-    let shows_result = shown.outcome == Outcome::Ok && (shown.f == "read" || shown.asked.is_some());
-    shown.asked = shown.asked.as_ref().map(|_| argument.clone());
-    shown.value = if shows_result { result } else { argument };
+    let shows_result =
+        witness_op.outcome == Outcome::Ok && (witness_op.f == "read" || witness_op.asked.is_some());
+    witness_op.asked = witness_op.asked.as_ref().map(|_| argument.clone());
+    witness_op.value = if shows_result { result } else { argument };
     Some(())
 }

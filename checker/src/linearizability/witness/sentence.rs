@@ -1,40 +1,40 @@
 //! Explains a register certificate in a sentence: which operation returned before which, and what
 //! was observed regardless.
 
-use super::{Certificate, Place, SHOWN_CHARS_MAX, value_json};
-use crate::escape::visible;
+use super::{Certificate, RegisterOpRef, SHOWN_CHARS_MAX, value_json};
+use crate::escape::printable;
 use crate::history::History;
-use crate::history::operation::{Function, Operation};
+use crate::history::operation::{OpFunction, Operation};
 use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
 use crate::sorting::LightSort as _;
 
 /// Formats the explanation of one register certificate.
-pub(super) struct Words<'a> {
+pub(super) struct CertificateExplainer<'a> {
     pub(super) history: &'a History,
     pub(super) digits: usize,
 }
 
 /// A real-time precedence: `first` returned before `then` began.
 #[derive(Clone, Copy)]
-struct Edge {
-    first: Place,
+struct RealTimeEdge {
+    first: RegisterOpRef,
     then: usize,
 }
 
 /// Returns the fewest decimal places, of 3, 6 and 9, that distinguish the compared times.
-pub(super) fn digits(history: &History, certificate: &Certificate) -> usize {
-    let compared_ns = compared_ns(history, certificate);
+pub(super) fn time_digits(history: &History, certificate: &Certificate) -> usize {
+    let compared_ns = compared_times_ns(history, certificate);
     // In a history of a few microseconds, every time would otherwise print as 0.000 s.
     let last_ns = history.operations.last().map_or(0, |operation| operation.invoked_ns);
-    let tells_apart = |unit_ns| {
+    let distinguishes = |unit_ns| {
         compared_ns.iter().all(|(first_ns, then_ns)| first_ns / unit_ns < then_ns / unit_ns)
     };
-    fewest_digits(|unit_ns| tells_apart(unit_ns) && (last_ns == 0 || last_ns >= unit_ns))
+    fewest_digits(|unit_ns| distinguishes(unit_ns) && (last_ns == 0 || last_ns >= unit_ns))
 }
 
 /// Returns the (earlier, later) pairs of times that the certificate relies on.
-fn compared_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> {
+fn compared_times_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> {
     let edges = match *certificate {
         Certificate::PhantomRead { .. }
         | Certificate::RefusedWriteRead { .. }
@@ -46,10 +46,11 @@ fn compared_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> 
             [edge(returned_first, cas), edge(cas, began_last)].into_iter().flatten().collect()
         }
         Certificate::ReadFromTheFuture { read, write } => edge(read, write).into_iter().collect(),
-        Certificate::Overlap { .. } => edges(history, certificate),
+        Certificate::Overlap { .. } => overlap_edges(history, certificate),
     };
-    let returned_ns =
-        |place: Place| place.operation().and_then(|place| history.operations[place].returned_ns());
+    let returned_ns = |op_ref: RegisterOpRef| {
+        op_ref.operation().and_then(|op_ref| history.operations[op_ref].returned_ns())
+    };
     edges
         .into_iter()
         .filter_map(|edge| {
@@ -58,49 +59,58 @@ fn compared_ns(history: &History, certificate: &Certificate) -> Vec<(u64, u64)> 
         .collect()
 }
 
-fn edge(first: Place, then: Place) -> Option<Edge> {
-    then.operation().map(|then| Edge { first, then })
+fn edge(first: RegisterOpRef, then: RegisterOpRef) -> Option<RealTimeEdge> {
+    then.operation().map(|then| RealTimeEdge { first, then })
 }
 
 /// Returns the two edges of an overlap, ending with the one into the latest read, where the fault
 /// is visible. At least one ends in a read; otherwise each write would have begun after the other's
 /// value was in use.
-fn edges(history: &History, certificate: &Certificate) -> Vec<Edge> {
+fn overlap_edges(history: &History, certificate: &Certificate) -> Vec<RealTimeEdge> {
     let Certificate::Overlap { one, other } = *certificate else {
         return vec![];
     };
-    let mut edges: Vec<Edge> =
+    let mut edges: Vec<RealTimeEdge> =
         [edge(one.returned_first, other.began_last), edge(other.returned_first, one.began_last)]
             .into_iter()
             .flatten()
             .collect();
     edges.light_sort_by_key(|edge| {
         let then = &history.operations[edge.then];
-        (edge.first != Place::INITIAL, then.f == Function::Read, then.invoked_ns, edge.then)
+        (
+            edge.first != RegisterOpRef::INITIAL,
+            then.f == OpFunction::Read,
+            then.invoked_ns,
+            edge.then,
+        )
     });
     edges
 }
 
-impl Words<'_> {
+impl CertificateExplainer<'_> {
     pub(super) fn sentence(&self, certificate: &Certificate) -> String {
         let (read, write) = match *certificate {
             Certificate::Window(ref window) => {
                 let held = match window.anchor {
-                    Place::INITIAL => self.at_first(),
-                    anchor => format!("the value written or observed by {}", self.of(anchor)),
+                    RegisterOpRef::INITIAL => self.describe_initial_value(),
+                    anchor => format!(
+                        "the value written or observed by {}",
+                        self.describe_operation(anchor)
+                    ),
                 };
                 return format!(
                     "no valid order of these operations explains {}, starting from {held}",
-                    self.of(window.unplaceable)
+                    self.describe_operation(window.unplaceable)
                 );
             }
             Certificate::PhantomRead { read } => {
-                return format!("{}, but no client wrote that value", self.read_of(read));
+                return format!("{}, but no client wrote that value", self.describe_read(read));
             }
             Certificate::RefusedWriteRead { read, write }
             | Certificate::ReadFromTheFuture { read, write } => (read, write),
             Certificate::AgainstChain { first, then } => {
-                let backwards = edge(then, first).map(|edge| self.order(edge)).unwrap_or_default();
+                let backwards =
+                    edge(then, first).map(|edge| self.describe_edge(edge)).unwrap_or_default();
                 return format!(
                     "{backwards}, although a chain of compare-and-sets requires the opposite order"
                 );
@@ -109,57 +119,58 @@ impl Words<'_> {
                 return format!(
                     "{} and {} show that two compare-and-sets replaced the same value, but that \
                      value was written only once",
-                    self.of(one),
-                    self.of(other)
+                    self.describe_operation(one),
+                    self.describe_operation(other)
                 );
             }
             Certificate::Circle { operation } => {
                 return format!(
                     "{} depends on a circular chain of compare-and-sets: each expects a value \
                      that only another of them wrote",
-                    self.of(operation)
+                    self.describe_operation(operation)
                 );
             }
             Certificate::FailedAlthoughEqual { cas, returned_first, began_last, .. } => {
-                let since = self.of(returned_first);
+                let since = self.describe_operation(returned_first);
                 return format!(
                     "{} failed, although the register held the expected value throughout: {since} \
                      shows that value before the compare-and-set, and {} shows it afterwards",
-                    self.of(cas),
-                    self.of(began_last)
+                    self.describe_operation(cas),
+                    self.describe_operation(began_last)
                 );
             }
             Certificate::Overlap { .. } => {
-                return edges(self.history, certificate)
+                return overlap_edges(self.history, certificate)
                     .last()
-                    .map(|&edge| self.contradiction(edge))
+                    .map(|&edge| self.describe_conflict(edge))
                     .unwrap_or_default();
             }
         };
-        let writer = self.operation(write).map_or_else(String::new, |write| self.process(write));
-        let read_of = self.read_of(read);
+        let writer =
+            self.operation(write).map_or_else(String::new, |write| self.process_name(write));
+        let read_text = self.describe_read(read);
         match *certificate {
             Certificate::RefusedWriteRead { .. } => {
                 format!(
-                    "{read_of}, although the write of that value by process {writer} failed at {}",
-                    self.returned(write)
+                    "{read_text}, although the write of that value by process {writer} failed at {}",
+                    self.format_returned(write)
                 )
             }
             // Do not name the later write; which one it was is irrelevant.
-            _ => format!("{read_of}, before any write of that value had begun"),
+            _ => format!("{read_text}, before any write of that value had begun"),
         }
     }
 
-    pub(super) fn because(&self, certificate: &Certificate) -> Vec<String> {
+    pub(super) fn supporting_facts(&self, certificate: &Certificate) -> Vec<String> {
         let mut because = Vec::new();
-        if let [earlier, main] = edges(self.history, certificate)[..] {
+        if let [earlier, main] = overlap_edges(self.history, certificate)[..] {
             let old = &self.history.operations[main.then];
-            let value = self.value(old);
-            because.push(match (old.f == Function::Read, earlier.first == Place::INITIAL) {
+            let value = self.format_value(old);
+            because.push(match (old.f == OpFunction::Read, earlier.first == RegisterOpRef::INITIAL) {
                 (true, true) => {
                     format!("{value} is the older value: the register held it before any write")
                 }
-                (true, false) => format!("{value} is the older value: {}", self.order(earlier)),
+                (true, false) => format!("{value} is the older value: {}", self.describe_edge(earlier)),
                 (false, true) => {
                     format!(
                         "the compare-and-set {value} depends on the register's initial value, so \
@@ -167,7 +178,7 @@ impl Words<'_> {
                     )
                 }
                 (false, false) => {
-                    format!("the opposite order is required because {}", self.order(earlier))
+                    format!("the opposite order is required because {}", self.describe_edge(earlier))
                 }
             });
         }
@@ -183,114 +194,117 @@ impl Words<'_> {
 
     /// Describes a stale read, as in "process 3 finished writing 17 at 1.203 s, but a read that
     /// process 5 began later, at 1.207 s, still returned 16".
-    fn contradiction(&self, edge: Edge) -> String {
+    fn describe_conflict(&self, edge: RealTimeEdge) -> String {
         let then = &self.history.operations[edge.then];
-        if then.f != Function::Read {
-            return format!("{}, but their values require the opposite order", self.order(edge));
+        if then.f != OpFunction::Read {
+            return format!(
+                "{}, but their values require the opposite order",
+                self.describe_edge(edge)
+            );
         }
         format!(
             "{}, but a read that process {} began later, at {}, still returned {}",
-            self.finished(edge.first),
-            self.process(then),
-            self.history.moment(then.invoked_ns, self.digits),
-            self.value(then)
+            self.describe_completion(edge.first),
+            self.process_name(then),
+            self.history.format_time(then.invoked_ns, self.digits),
+            self.format_value(then)
         )
     }
 
     /// Describes an edge, as in "process 1 finished writing 16 at 1.100 s, before process 3 began
     /// writing 17 at 1.200 s".
-    fn order(&self, Edge { first, then }: Edge) -> String {
+    fn describe_edge(&self, RealTimeEdge { first, then }: RealTimeEdge) -> String {
         let then = &self.history.operations[then];
         format!(
             "{}, before process {} began {} at {}",
-            self.finished(first),
-            self.process(then),
-            self.action(then),
-            self.history.moment(then.invoked_ns, self.digits)
+            self.describe_completion(first),
+            self.process_name(then),
+            self.describe_action(then),
+            self.history.format_time(then.invoked_ns, self.digits)
         )
     }
 
     /// Describes a completion, as in "process 3 finished writing 17 at 1.203 s".
-    fn finished(&self, place: Place) -> String {
-        let Some(operation) = self.operation(place) else {
-            return format!("the register started with {}", self.at_first());
+    fn describe_completion(&self, op_ref: RegisterOpRef) -> String {
+        let Some(operation) = self.operation(op_ref) else {
+            return format!("the register started with {}", self.describe_initial_value());
         };
-        let (process, action) = (self.process(operation), self.action(operation));
-        format!("process {process} finished {action} at {}", self.returned(place))
+        let (process, action) = (self.process_name(operation), self.describe_action(operation));
+        format!("process {process} finished {action} at {}", self.format_returned(op_ref))
     }
 
     /// Describes an action, as in "writing 17", "cas [1,2]" or "reading 16".
-    fn action(&self, operation: &Operation) -> String {
-        let value = self.value(operation);
+    fn describe_action(&self, operation: &Operation) -> String {
+        let value = self.format_value(operation);
         match operation.f {
-            Function::Write => format!("writing {value}"),
-            Function::Cas => format!("cas {value}"),
+            OpFunction::Write => format!("writing {value}"),
+            OpFunction::Cas => format!("cas {value}"),
             _ => format!("reading {value}"),
         }
     }
 
     /// Describes an operation, as in "cas [1,2] by process 3 (1.203 s to 1.207 s)".
-    fn of(&self, place: Place) -> String {
-        let Some(operation) = self.operation(place) else {
-            return self.at_first();
+    fn describe_operation(&self, op_ref: RegisterOpRef) -> String {
+        let Some(operation) = self.operation(op_ref) else {
+            return self.describe_initial_value();
         };
         let what = match operation.f {
-            Function::Write => "the write of",
-            Function::Cas => "cas",
+            OpFunction::Write => "the write of",
+            OpFunction::Cas => "cas",
             _ => "the read of",
         };
         let until = operation
             .returned_ns()
-            .map_or_else(|| "unknown".to_owned(), |ns| self.history.moment(ns, self.digits));
-        let (value, process) = (self.value(operation), self.process(operation));
-        format!("{what} {value} by process {process} ({} to {until})", self.invoked(place))
+            .map_or_else(|| "unknown".to_owned(), |ns| self.history.format_time(ns, self.digits));
+        let (value, process) = (self.format_value(operation), self.process_name(operation));
+        format!("{what} {value} by process {process} ({} to {until})", self.format_invoked(op_ref))
     }
 
-    fn read_of(&self, read: Place) -> String {
+    fn describe_read(&self, read: RegisterOpRef) -> String {
         let Some(operation) = self.operation(read) else {
             return String::new();
         };
         format!(
             "process {} {} {} at {}",
-            self.process(operation),
-            if operation.f == Function::Cas {
+            self.process_name(operation),
+            if operation.f == OpFunction::Cas {
                 "observed the expected value of cas"
             } else {
                 "read"
             },
-            self.value(operation),
-            self.returned(read)
+            self.format_value(operation),
+            self.format_returned(read)
         )
     }
 
-    fn operation(&self, place: Place) -> Option<&Operation> {
-        place.operation().map(|place| &self.history.operations[place])
+    fn operation(&self, op_ref: RegisterOpRef) -> Option<&Operation> {
+        op_ref.operation().map(|op_ref| &self.history.operations[op_ref])
     }
 
-    fn at_first(&self) -> String {
+    fn describe_initial_value(&self) -> String {
         format!(
             "the initial value {}",
-            visible(&self.history.shown_value(ValueId::NULL), SHOWN_CHARS_MAX)
+            printable(&self.history.display_value(ValueId::NULL), SHOWN_CHARS_MAX)
         )
     }
 
-    fn process(&self, operation: &Operation) -> String {
-        visible(&self.history.process_name(operation.process), SHOWN_CHARS_MAX)
+    fn process_name(&self, operation: &Operation) -> String {
+        printable(&self.history.process_name(operation.process), SHOWN_CHARS_MAX)
     }
 
-    fn value(&self, operation: &Operation) -> String {
-        visible(&value_json(self.history, operation), SHOWN_CHARS_MAX)
+    fn format_value(&self, operation: &Operation) -> String {
+        printable(&value_json(self.history, operation), SHOWN_CHARS_MAX)
     }
 
-    fn returned(&self, place: Place) -> String {
-        self.operation(place)
+    fn format_returned(&self, op_ref: RegisterOpRef) -> String {
+        self.operation(op_ref)
             .and_then(Operation::returned_ns)
-            .map_or_else(String::new, |time_ns| self.history.moment(time_ns, self.digits))
+            .map_or_else(String::new, |time_ns| self.history.format_time(time_ns, self.digits))
     }
 
-    fn invoked(&self, place: Place) -> String {
-        self.operation(place).map_or_else(String::new, |operation| {
-            self.history.moment(operation.invoked_ns, self.digits)
+    fn format_invoked(&self, op_ref: RegisterOpRef) -> String {
+        self.operation(op_ref).map_or_else(String::new, |operation| {
+            self.history.format_time(operation.invoked_ns, self.digits)
         })
     }
 }

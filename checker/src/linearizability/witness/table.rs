@@ -1,14 +1,14 @@
 //! Renders a witness as text: the explanation, then a table with one row per operation.
 
-use super::{Outcome, SHOWN_CHARS_MAX, Witness, WitnessOperation, described};
-use crate::escape::visible;
+use super::{LinearizabilityWitness, Outcome, SHOWN_CHARS_MAX, WitnessRow, describe};
+use crate::escape::printable;
 
 /// Maximum number of linking compare-and-sets to list. More are summarised in one line.
 const LINKS_SHOWN_MAX: usize = 3;
 
-const TITLES: [&str; 6] = ["invoked", "returned", "process", "node", "operation", "lines"];
+const COLUMN_TITLES: [&str; 6] = ["invoked", "returned", "process", "node", "operation", "lines"];
 
-impl Witness {
+impl LinearizabilityWitness {
     /// Returns the contents of `witness.txt`. Every line ends in a newline, and control characters
     /// in keys, values and names are escaped.
     pub fn text(&self) -> String {
@@ -34,15 +34,15 @@ impl Witness {
             .iter()
             .filter(|operation| operation.link && operation.f == "cas")
             .count();
-        let is_folded = |operation: &&WitnessOperation| {
+        let is_folded = |operation: &&WitnessRow| {
             links > LINKS_SHOWN_MAX && operation.link && operation.f == "cas"
         };
-        let rows: Vec<[String; 6]> = std::iter::once(TITLES.map(str::to_owned))
+        let rows: Vec<[String; 6]> = std::iter::once(COLUMN_TITLES.map(str::to_owned))
             .chain(
                 self.operations
                     .iter()
                     .filter(|operation| !is_folded(operation))
-                    .map(|operation| self.row(operation)),
+                    .map(|operation| self.table_row(operation)),
             )
             .collect();
         let width =
@@ -60,20 +60,20 @@ impl Witness {
         text
     }
 
-    fn row(&self, operation: &WitnessOperation) -> [String; 6] {
-        let value = visible(&operation.value, SHOWN_CHARS_MAX);
-        let shown = match (operation.f.as_str(), operation.outcome) {
+    fn table_row(&self, operation: &WitnessRow) -> [String; 6] {
+        let value = printable(&operation.value, SHOWN_CHARS_MAX);
+        let description = match (operation.f.as_str(), operation.outcome) {
             _ if !self.descriptions.is_empty() => {
                 self.description(operation.invoke_line).unwrap_or_default().to_owned()
             }
             _ if self.looks_like_echo(operation) => {
-                format!("{} -> {value}", described::operation(operation))
+                format!("{} -> {value}", describe::describe_operation(operation))
             }
-            _ if operation.asked.is_some() => described::operation(operation),
+            _ if operation.asked.is_some() => describe::describe_operation(operation),
             ("read", _) => format!("read -> {value}"),
             ("cas", Outcome::Fail) => match &operation.seen {
                 Some(seen) => {
-                    format!("cas {value} (failed, saw {})", visible(seen, SHOWN_CHARS_MAX))
+                    format!("cas {value} (failed, saw {})", printable(seen, SHOWN_CHARS_MAX))
                 }
                 None => format!("cas {value} (failed)"),
             },
@@ -84,12 +84,12 @@ impl Witness {
         [
             operation.shown.invoked.clone(),
             operation.shown.returned.clone(),
-            visible(&operation.shown.process, SHOWN_CHARS_MAX),
+            printable(&operation.shown.process, SHOWN_CHARS_MAX),
             operation
                 .node
                 .as_deref()
-                .map_or_else(|| "-".to_owned(), |node| visible(node, SHOWN_CHARS_MAX)),
-            self.respelled(shown),
+                .map_or_else(|| "-".to_owned(), |node| printable(node, SHOWN_CHARS_MAX)),
+            self.to_file_notation(description),
             operation.complete_line.map_or_else(
                 || operation.invoke_line.to_string(),
                 |complete_line| format!("{}, {complete_line}", operation.invoke_line),

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Kv, KvOp};
-use crate::model::{Call, Foreign, Model, RegisterOp, Touches, Value};
+use super::{KvModel, KvOp};
+use crate::model::{
+    Model, ModelCall, ModelValue, OperationScope, RegisterOp, UnsupportedOperation,
+};
 
 /// A [`KvModel`] whose state is updated in place.
 #[derive(Debug, Clone, Copy, Default)]
@@ -12,40 +14,42 @@ pub(crate) struct KvInPlace;
 
 /// The non-null value of a key, in a form that supports cheap appends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Held {
+pub(crate) enum AppendableValue {
     /// A string as canonical JSON, without its closing quote.
     Text(String),
     /// Any value that is not a string.
-    Other(Value),
+    Other(ModelValue),
 }
 
-impl Held {
-    fn of(value: &Value) -> Option<Held> {
+impl AppendableValue {
+    fn from_value(value: &ModelValue) -> Option<AppendableValue> {
         match value {
-            Value::Null => None,
-            Value::Json(json) if json.starts_with('"') => {
-                Some(Held::Text(json[..json.len() - 1].to_owned()))
+            ModelValue::Null => None,
+            ModelValue::Json(json) if json.starts_with('"') => {
+                Some(AppendableValue::Text(json[..json.len() - 1].to_owned()))
             }
-            other => Some(Held::Other(other.clone())),
+            other => Some(AppendableValue::Other(other.clone())),
         }
     }
 
-    fn is(held: Option<&Held>, value: &Value) -> bool {
-        match (held, value) {
-            (None, value) => *value == Value::Null,
-            (Some(Held::Text(text)), Value::Json(json)) => json.strip_suffix('"') == Some(text),
-            (Some(Held::Other(other)), value) => other == value,
-            (Some(Held::Text(_)), _) => false,
+    fn equals(current: Option<&AppendableValue>, value: &ModelValue) -> bool {
+        match (current, value) {
+            (None, value) => *value == ModelValue::Null,
+            (Some(AppendableValue::Text(text)), ModelValue::Json(json)) => {
+                json.strip_suffix('"') == Some(text)
+            }
+            (Some(AppendableValue::Other(other)), value) => other == value,
+            (Some(AppendableValue::Text(_)), _) => false,
         }
     }
 
     /// Appends `text`, or returns `false` if the current value is neither a string nor null.
-    fn append(held: &mut Option<Held>, text: &str) -> bool {
-        let Value::Json(json) = Value::of_text(text) else { return false };
-        match held {
-            None => *held = Held::of(&Value::Json(json)),
-            Some(Held::Text(before)) => before.push_str(&json[1..json.len() - 1]),
-            Some(Held::Other(_)) => return false,
+    fn append(current: &mut Option<AppendableValue>, text: &str) -> bool {
+        let ModelValue::Json(json) = ModelValue::from_text(text) else { return false };
+        match current {
+            None => *current = AppendableValue::from_value(&ModelValue::Json(json)),
+            Some(AppendableValue::Text(before)) => before.push_str(&json[1..json.len() - 1]),
+            Some(AppendableValue::Other(_)) => return false,
         }
         true
     }
@@ -53,48 +57,60 @@ impl Held {
 
 impl Model for KvInPlace {
     type Op = KvOp;
-    type State = BTreeMap<String, Held>;
+    type State = BTreeMap<String, AppendableValue>;
 
     fn name(&self) -> &'static str {
-        Kv.name()
+        KvModel.name()
     }
 
-    fn read(&self, call: &Call<'_>) -> Result<Option<KvOp>, Foreign> {
-        Kv.read(call)
+    fn read(&self, call: &ModelCall<'_>) -> Result<Option<KvOp>, UnsupportedOperation> {
+        KvModel.read(call)
     }
 
-    fn failed(&self, call: &Call<'_>) -> Option<KvOp> {
-        Kv.failed(call)
+    fn failed(&self, call: &ModelCall<'_>) -> Option<KvOp> {
+        KvModel.failed(call)
     }
 
-    fn touches(&self, call: &Call<'_>) -> Touches {
-        Kv.touches(call)
+    fn touches(&self, call: &ModelCall<'_>) -> OperationScope {
+        KvModel.touches(call)
     }
 
-    fn initial(&self) -> BTreeMap<String, Held> {
+    fn initial(&self) -> BTreeMap<String, AppendableValue> {
         BTreeMap::new()
     }
 
-    fn step(&self, state: &BTreeMap<String, Held>, op: &KvOp) -> Option<BTreeMap<String, Held>> {
+    fn step(
+        &self,
+        state: &BTreeMap<String, AppendableValue>,
+        op: &KvOp,
+    ) -> Option<BTreeMap<String, AppendableValue>> {
         let mut after = state.clone();
         self.advance(&mut after, op).then_some(after)
     }
 
-    fn advance(&self, state: &mut BTreeMap<String, Held>, op: &KvOp) -> bool {
+    fn advance(&self, state: &mut BTreeMap<String, AppendableValue>, op: &KvOp) -> bool {
         op.0.iter().all(|micro| {
             let new = match &micro.op {
-                RegisterOp::Read(seen) => return Held::is(state.get(&micro.key), seen),
-                RegisterOp::NotRead(other) => return !Held::is(state.get(&micro.key), other),
-                RegisterOp::Cas(expected, _) if !Held::is(state.get(&micro.key), expected) => {
+                RegisterOp::Read(seen) => {
+                    return AppendableValue::equals(state.get(&micro.key), seen);
+                }
+                RegisterOp::NotRead(other) => {
+                    return !AppendableValue::equals(state.get(&micro.key), other);
+                }
+                RegisterOp::Cas(expected, _)
+                    if !AppendableValue::equals(state.get(&micro.key), expected) =>
+                {
                     return false;
                 }
-                RegisterOp::Cas(_, new) | RegisterOp::Write(new) => Held::of(new),
+                RegisterOp::Cas(_, new) | RegisterOp::Write(new) => {
+                    AppendableValue::from_value(new)
+                }
                 RegisterOp::Append(text) => {
-                    let mut held = state.remove(&micro.key);
-                    if !Held::append(&mut held, text) {
+                    let mut current = state.remove(&micro.key);
+                    if !AppendableValue::append(&mut current, text) {
                         return false;
                     }
-                    held
+                    current
                 }
             };
             match new {
@@ -106,7 +122,7 @@ impl Model for KvInPlace {
     }
 
     fn observes(&self, op: &KvOp) -> bool {
-        Kv.observes(op)
+        KvModel.observes(op)
     }
 }
 
@@ -116,33 +132,33 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use crate::model::Micro;
+    use crate::model::KvMicroOp;
 
     #[test]
-    fn holds_what_a_store_holds() {
-        let mut chance = rand_chacha::ChaCha8Rng::seed_from_u64(7);
-        let values: Vec<Value> =
+    fn agrees_with_kv_model() {
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(7);
+        let values: Vec<ModelValue> =
             ["null", "1", r#""""#, r#""a""#, r#""ab""#, r#""\"""#, r#""\\""#, "[1]"]
-                .map(Value::of_json)
+                .map(ModelValue::from_json)
                 .into();
         let texts = ["", "a", "b", "\"", "\\", "\n", "é"];
         let (mut allowed, mut refused) = (0, 0);
         for _ in 0..5_000 {
-            let (mut state, mut in_place) = (Kv.initial(), KvInPlace.initial());
+            let (mut state, mut in_place) = (KvModel.initial(), KvInPlace.initial());
             for _ in 0..8 {
-                let mut value = || values.choose(&mut chance).unwrap().clone();
-                let held = state.get("k").cloned().unwrap_or(Value::Null);
+                let mut value = || values.choose(&mut rng).unwrap().clone();
+                let current = state.get("k").cloned().unwrap_or(ModelValue::Null);
                 let (one, other) = (value(), value());
-                let op = match chance.random_range(0..6) {
-                    0 => RegisterOp::Read(held),
+                let op = match rng.random_range(0..6) {
+                    0 => RegisterOp::Read(current),
                     1 => RegisterOp::Read(one),
                     2 => RegisterOp::NotRead(one),
                     3 => RegisterOp::Write(one),
                     4 => RegisterOp::Cas(one, other),
-                    _ => RegisterOp::Append((*texts.choose(&mut chance).unwrap()).into()),
+                    _ => RegisterOp::Append((*texts.choose(&mut rng).unwrap()).into()),
                 };
-                let op = KvOp(vec![Micro { key: "k".into(), op }]);
-                let is_allowed = Kv.advance(&mut state, &op);
+                let op = KvOp(vec![KvMicroOp { key: "k".into(), op }]);
+                let is_allowed = KvModel.advance(&mut state, &op);
                 assert_eq!(KvInPlace.advance(&mut in_place, &op), is_allowed, "{op:?}");
                 if !is_allowed {
                     refused += 1;
@@ -150,7 +166,10 @@ mod tests {
                 }
                 allowed += 1;
                 assert!(
-                    Held::is(in_place.get("k"), state.get("k").unwrap_or(&Value::Null)),
+                    AppendableValue::equals(
+                        in_place.get("k"),
+                        state.get("k").unwrap_or(&ModelValue::Null)
+                    ),
                     "{op:?}"
                 );
             }

@@ -5,12 +5,12 @@
 //! reported if the clocks disagree, because [`RaftRules::check_until`] relies on them.
 
 use super::RaftRules;
-use super::breach::{Breach, Rule};
-use crate::trace::Conditions;
+use super::violation::{RaftTraceRule, RaftViolation};
+use crate::trace::TraceConditions;
 
 /// A definite violation of a Raft rule, found while the nodes are still running.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Alarm {
+pub struct RaftAlarm {
     /// The rule's identifier, such as `trace T4`, as in the final report.
     pub rule: &'static str,
     /// Description of the violation: one sentence, lower case, without a full stop. Names in it are
@@ -22,19 +22,29 @@ pub struct Alarm {
 
 impl RaftRules {
     /// Returns the first violation that no later trace line can refute, if any.
-    pub fn alarm(&self) -> Option<Alarm> {
-        let breach = self.machine.breaches.all().iter().find(|breach| is_final(breach))?;
-        if !self.doubts(&Conditions::default()).is_empty() {
+    pub fn alarm(&self) -> Option<RaftAlarm> {
+        let violation = self
+            .dispatcher
+            .violations
+            .as_slice()
+            .iter()
+            .find(|violation| is_irrefutable(violation))?;
+        if !self.caveats(&TraceConditions::default()).is_empty() {
             return None;
         }
-        Some(Alarm {
-            rule: breach.rule.id(),
-            message: breach.message.clone(),
-            mono_ns: breach.facts.iter().map(|fact| fact.sight.mono_ns).max().unwrap_or(0),
+        Some(RaftAlarm {
+            rule: violation.rule.id(),
+            message: violation.message.clone(),
+            mono_ns: violation
+                .evidence
+                .iter()
+                .map(|fact| fact.event_ref.mono_ns)
+                .max()
+                .unwrap_or(0),
         })
     }
 }
 
-fn is_final(breach: &Breach) -> bool {
-    breach.rests.absent == 0 && breach.rule != Rule::Amplification
+fn is_irrefutable(violation: &RaftViolation) -> bool {
+    violation.assumptions.complete_traces == 0 && violation.rule != RaftTraceRule::Amplification
 }

@@ -14,108 +14,121 @@
 //!   [`CONSECUTIVE_WINDOWS`] windows in a row. Legitimate bursts, such as catch-up after a heal or
 //!   a chunked snapshot, are shorter.
 
-use super::breach::{Breaches, Node, Rule, Sight};
-use super::scene::Scene;
+use super::context::RaftTraceContext;
+use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations, TraceNodeIndex};
 
 /// Appends allowed per distinct entry: a margin of ten, doubled for replaced log tails.
 const APPENDS_FACTOR: u64 = 20;
 
 /// Appends that are always allowed, so that a new cluster does not exceed the limit.
-const APPENDS_FREE: u64 = 10_000;
+const APPENDS_ALLOWANCE: u64 = 10_000;
 
 /// Messages allowed per peer and unit of work: ten times what a healthy node sends.
 const MESSAGES_FACTOR: u64 = 50;
 
 /// Messages per window and peer that are always allowed, for snapshot chunks and elections.
-const MESSAGES_FREE: u64 = 2_000;
+const MESSAGES_ALLOWANCE: u64 = 2_000;
 
 /// Number of consecutive windows (about a second each) over the limit that make a violation.
-const WINDOWS: u32 = 5;
+const CONSECUTIVE_WINDOWS: u32 = 5;
 
 /// State of rule T14: the cluster's total work and each node's message rate.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Amplification {
+pub(super) struct AmplificationRule {
     /// Number of distinct log entries seen.
     pub(super) n_entries: u64,
     /// Number of reads and client responses.
-    pub(super) n_answers: u64,
-    windows: Vec<Window>,
+    pub(super) n_responses: u64,
+    windows: Vec<MessageRateWindow>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Window {
+struct MessageRateWindow {
     /// The node's previous health report; `None` at the start of an incarnation.
-    last: Option<Last>,
-    n_above: u32,
+    last: Option<HealthSample>,
+    n_over_limit: u32,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Last {
+struct HealthSample {
     messages: u64,
     work: u64,
     mono_ns: u64,
-    sight: Sight,
+    event_ref: RaftEventRef,
 }
 
-impl Amplification {
-    pub(super) fn of(n_nodes: usize) -> Amplification {
-        Amplification { windows: vec![Window::default(); n_nodes], ..Amplification::default() }
+impl AmplificationRule {
+    pub(super) fn new(n_nodes: usize) -> AmplificationRule {
+        AmplificationRule {
+            windows: vec![MessageRateWindow::default(); n_nodes],
+            ..AmplificationRule::default()
+        }
     }
 
     /// Resets a node's window, because its counters restart in each incarnation.
-    pub(super) fn start(&mut self, node: Node) {
-        self.windows[node] = Window::default();
+    pub(super) fn on_start(&mut self, node: TraceNodeIndex) {
+        self.windows[node] = MessageRateWindow::default();
     }
 
     /// Checks a health report: the node's message and append totals in this incarnation.
-    pub(super) fn health(
+    pub(super) fn check_health_report(
         &mut self,
-        scene: Scene<'_>,
+        context: RaftTraceContext<'_>,
         messages: u64,
         appends: u64,
-        breaches: &mut Breaches,
+        violations: &mut RaftViolations,
     ) {
         let n_entries = self.n_entries;
-        if appends > n_entries.saturating_mul(APPENDS_FACTOR).saturating_add(APPENDS_FREE) {
-            breaches.add(Rule::Amplification, || {
+        if appends > n_entries.saturating_mul(APPENDS_FACTOR).saturating_add(APPENDS_ALLOWANCE) {
+            violations.add(RaftTraceRule::Amplification, || {
                 let message = format!(
                     "{} appended {appends} entries in one incarnation, but the cluster had only \
                      {n_entries} entries",
-                    scene.name()
+                    context.node_name()
                 );
                 (
                     message,
-                    vec![scene.sight.says(format!("health report: {appends} entries appended"))],
+                    vec![
+                        context
+                            .event_ref
+                            .with_text(format!("health report: {appends} entries appended")),
+                    ],
                 )
             });
         }
-        self.window(scene, messages, breaches);
+        self.check_message_rate(context, messages, violations);
     }
 
-    fn window(&mut self, scene: Scene<'_>, messages: u64, breaches: &mut Breaches) {
-        let now = Last {
+    fn check_message_rate(
+        &mut self,
+        context: RaftTraceContext<'_>,
+        messages: u64,
+        violations: &mut RaftViolations,
+    ) {
+        let now = HealthSample {
             messages,
-            work: self.n_entries + self.n_answers,
-            mono_ns: scene.sight.mono_ns,
-            sight: scene.sight,
+            work: self.n_entries + self.n_responses,
+            mono_ns: context.event_ref.mono_ns,
+            event_ref: context.event_ref,
         };
-        let window = &mut self.windows[scene.node];
+        let window = &mut self.windows[context.node];
         let Some(last) = window.last.replace(now) else { return };
         let sent = messages.saturating_sub(last.messages);
-        let allowed = allowed(scene, last, now);
-        window.n_above = if sent > allowed { window.n_above + 1 } else { 0 };
-        if window.n_above == WINDOWS {
-            breaches.add(Rule::Amplification, || {
+        let allowed = message_limit(context, last, now);
+        window.n_over_limit = if sent > allowed { window.n_over_limit + 1 } else { 0 };
+        if window.n_over_limit == CONSECUTIVE_WINDOWS {
+            violations.add(RaftTraceRule::Amplification, || {
                 let work = now.work - last.work;
                 let message = format!(
                     "{} sent {sent} messages in one second, although the cluster handled only \
                      {work} entries, reads and responses in that second; the node also sent too \
                      many messages in the previous {} seconds",
-                    scene.name(),
-                    WINDOWS - 1
+                    context.node_name(),
+                    CONSECUTIVE_WINDOWS - 1
                 );
                 let facts = [(last, "previous"), (now, "latest")].map(|(at, when)| {
-                    at.sight.says(format!("{when} health report: {} messages sent", at.messages))
+                    at.event_ref
+                        .with_text(format!("{when} health report: {} messages sent", at.messages))
                 });
                 (message, facts.into())
             });
@@ -123,11 +136,12 @@ impl Amplification {
     }
 }
 
-fn allowed(scene: Scene<'_>, last: Last, now: Last) -> u64 {
-    let heartbeat_ms = scene.me().start.as_ref().map_or(0, |start| start.heartbeat_ms).max(1);
+fn message_limit(context: RaftTraceContext<'_>, last: HealthSample, now: HealthSample) -> u64 {
+    let heartbeat_ms =
+        context.node_state().start.as_ref().map_or(0, |start| start.heartbeat_ms).max(1);
     let elapsed_ms = now.mono_ns.saturating_sub(last.mono_ns) / 1_000_000;
     let units = (now.work - last.work).saturating_add(elapsed_ms / heartbeat_ms).saturating_add(1);
-    let n_peers = scene.nodes.len().saturating_sub(1).max(1) as u64;
-    let per_peer = units.saturating_mul(MESSAGES_FACTOR).saturating_add(MESSAGES_FREE);
+    let n_peers = context.nodes.len().saturating_sub(1).max(1) as u64;
+    let per_peer = units.saturating_mul(MESSAGES_FACTOR).saturating_add(MESSAGES_ALLOWANCE);
     per_peer.saturating_mul(n_peers)
 }

@@ -5,173 +5,194 @@
 //! In a correct run, the fsync is therefore never later than the commit. If `clocks` finds that the
 //! clocks disagree, only the causal order is checked.
 
-use super::breach::{Breaches, Fact, Nodes, Rests, Rule, Sight};
-use super::clocks::Clocks;
-use super::event::{By, Index, Role, Term};
-use super::node::NodeState;
-use super::scene::{Missing, Scene, bit};
-use super::slots::{Committed, Slots};
-use super::tell::entry;
+use super::clocks::ClockMonitor;
+use super::context::{MissingMajority, RaftTraceContext, node_bit};
+use super::describe::format_entry;
+use super::event::{CommitSource, TraceLogIndex, TraceRole, TraceTerm};
+use super::node::TracedNode;
+use super::slots::{CommittedEntry, LogSlots};
+use super::violation::{
+    EventEvidence, RaftEventRef, RaftTraceRule, RaftViolations, TraceAssumptions, TraceNodeSet,
+};
 
 /// State of rules T8 and T9: how far leaders have committed.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Commits {
+pub(super) struct CommitRules {
     /// The highest index that any leader committed, or that a node knew to be committed at
     /// start-up.
-    upto: Index,
+    highest_commit: TraceLogIndex,
     /// The highest index whose committed entry is recorded in the slots.
-    filled: Index,
+    recorded_upto: TraceLogIndex,
 }
 
-impl Commits {
+impl CommitRules {
     /// Records a node's commit index at start-up, which may predate the traces.
-    pub(super) fn start(&mut self, commit: Index) {
-        self.upto = self.upto.max(commit);
+    pub(super) fn on_start(&mut self, commit: TraceLogIndex) {
+        self.highest_commit = self.highest_commit.max(commit);
     }
 
     /// Checks a commit that a leader made by counting replicas. Returns whether it satisfies T8.
-    pub(super) fn count(
+    pub(super) fn check_leader_commit(
         &mut self,
-        scene: Scene<'_>,
-        (to, term_at, term): (Index, Term, Term),
-        clocks: &Clocks,
-        slots: &mut Slots,
-        breaches: &mut Breaches,
+        context: RaftTraceContext<'_>,
+        (to, term_at, term): (TraceLogIndex, TraceTerm, TraceTerm),
+        clocks: &ClockMonitor,
+        slots: &mut LogSlots,
+        violations: &mut RaftViolations,
     ) -> bool {
-        let is_own = own_term(scene, to, term_at, term, breaches);
-        self.majority(scene, to, term_at, clocks, breaches);
-        self.upto = self.upto.max(to);
-        self.fill(scene, to, term, slots);
+        let is_own = check_own_term(context, to, term_at, term, violations);
+        self.check_durable_majority(context, to, term_at, clocks, violations);
+        self.highest_commit = self.highest_commit.max(to);
+        self.record_committed_entries(context, to, term, slots);
         is_own
     }
 
     /// T9: checks that the entry is durable on a majority of each current voter set.
-    fn majority(
+    fn check_durable_majority(
         &self,
-        scene: Scene<'_>,
-        to: Index,
-        term_at: Term,
-        clocks: &Clocks,
-        breaches: &mut Breaches,
+        context: RaftTraceContext<'_>,
+        to: TraceLogIndex,
+        term_at: TraceTerm,
+        clocks: &ClockMonitor,
+        violations: &mut RaftViolations,
     ) {
-        let config = &scene.me().config;
-        let is_there = |node: &NodeState| is_durable(scene, node, to, term_at, clocks);
-        let Some(missing) = scene.majority_missing(config, |_, node| is_there(node)) else {
+        let config = &context.node_state().config;
+        let has_entry = |node: &TracedNode| is_durable(context, node, to, term_at, clocks);
+        let Some(missing) = context.find_missing_majority(config, |_, node| has_entry(node)) else {
             return;
         };
-        let rests =
-            Rests { absent: missing.absent, timed: timed(scene, to, term_at, missing.absent) };
-        breaches.add_resting(Rule::DurableMajority, rests, || {
-            let Missing { n_there, n_voters, .. } = missing;
-            let place = entry(to, term_at);
+        let assumptions = TraceAssumptions {
+            complete_traces: missing.absent,
+            comparable_clocks: compared_clocks(context, to, term_at, missing.absent),
+        };
+        violations.add_conditional(RaftTraceRule::DurableMajority, assumptions, || {
+            let MissingMajority { n_counted: n_there, n_voters, .. } = missing;
+            let entry_text = format_entry(to, term_at);
             let message = format!(
-                "{} committed {place}, but the entry was durable on only {n_there} of {n_voters} \
+                "{} committed {entry_text}, but the entry was durable on only {n_there} of {n_voters} \
                  voters",
-                scene.name()
+                context.node_name()
             );
-            let mut facts: Vec<Fact> =
-                scene.nodes.iter().filter_map(|node| durable_fact(node, to)).collect();
-            facts.push(scene.sight.says(format!("commits {place} by counting replicas")));
-            (message, facts)
+            let mut evidence: Vec<EventEvidence> =
+                context.nodes.iter().filter_map(|node| durability_evidence(node, to)).collect();
+            evidence.push(context.event_ref.with_text(format!("commits {entry_text} by counting replicas")));
+            (message, evidence)
         });
     }
 
     /// Records in `slots` which entry the leader committed at each index up to `to`.
-    fn fill(&mut self, scene: Scene<'_>, to: Index, term: Term, slots: &mut Slots) {
-        let log = &scene.me().log;
+    fn record_committed_entries(
+        &mut self,
+        context: RaftTraceContext<'_>,
+        to: TraceLogIndex,
+        term: TraceTerm,
+        slots: &mut LogSlots,
+    ) {
+        let log = &context.node_state().log;
         // Compacted entries were committed earlier. The log's end bounds the loop if `to` is
         // corrupt.
-        let begin = self.filled.max(log.base_index());
+        let begin = self.recorded_upto.max(log.base_index());
         for index in begin + 1..=to.min(log.last_index()) {
-            let (Some(term_at), Some(slot)) = (log.term_at(index), slots.at(index)) else {
+            let (Some(term_at), Some(slot)) = (log.term_at(index), slots.get_or_insert(index))
+            else {
                 continue;
             };
-            let sight = scene.sight;
-            let committed =
-                slot.committed.get_or_insert(Committed { term_at, counted_in: None, sight });
+            let event_ref = context.event_ref;
+            let committed = slot.committed.get_or_insert(CommittedEntry {
+                term_at,
+                counted_in: None,
+                event_ref,
+            });
             if committed.term_at == term_at {
                 committed.counted_in.get_or_insert(term);
             }
         }
-        self.filled = self.filled.max(to.min(log.last_index()));
+        self.recorded_upto = self.recorded_upto.max(to.min(log.last_index()));
     }
 
     /// Checks that a follower's commit index does not exceed what any leader has committed.
-    pub(super) fn learned(
+    pub(super) fn check_follower_commit(
         &self,
-        scene: Scene<'_>,
-        to: Index,
-        term_at: Term,
-        by: By,
-        breaches: &mut Breaches,
+        context: RaftTraceContext<'_>,
+        to: TraceLogIndex,
+        term_at: TraceTerm,
+        by: CommitSource,
+        violations: &mut RaftViolations,
     ) {
-        if to <= self.upto || matches!(by, By::Start | By::Other) {
+        if to <= self.highest_commit || matches!(by, CommitSource::Start | CommitSource::Other) {
             return;
         }
-        breaches.add_absent(Rule::DurableMajority, scene.everybody(), || {
+        violations.add_if_complete(RaftTraceRule::DurableMajority, context.all_nodes(), || {
             let message = format!(
                 "{} considers index {to} committed, but no leader had committed beyond index {}",
-                scene.name(),
-                self.upto
+                context.node_name(),
+                self.highest_commit
             );
-            (message, vec![scene.sight.says(format!("commits up to {}", entry(to, term_at)))])
+            (
+                message,
+                vec![
+                    context
+                        .event_ref
+                        .with_text(format!("commits up to {}", format_entry(to, term_at))),
+                ],
+            )
         });
     }
 
     /// Checks that an entry acknowledged to a client was committed by a leader.
-    pub(super) fn answered(
+    pub(super) fn check_client_ack(
         &self,
-        scene: Scene<'_>,
-        index: Index,
-        term_at: Term,
-        breaches: &mut Breaches,
+        context: RaftTraceContext<'_>,
+        index: TraceLogIndex,
+        term_at: TraceTerm,
+        violations: &mut RaftViolations,
     ) {
-        if index <= self.upto {
+        if index <= self.highest_commit {
             return;
         }
-        breaches.add_absent(Rule::DurableMajority, scene.everybody(), || {
-            let place = entry(index, term_at);
+        violations.add_if_complete(RaftTraceRule::DurableMajority, context.all_nodes(), || {
+            let entry_text = format_entry(index, term_at);
             let message = format!(
-                "{} acknowledged {place} to a client, but no leader had committed beyond index {}",
-                scene.name(),
-                self.upto
+                "{} acknowledged {entry_text} to a client, but no leader had committed beyond index {}",
+                context.node_name(),
+                self.highest_commit
             );
-            (message, vec![scene.sight.says(format!("responds ok for {place}"))])
+            (message, vec![context.event_ref.with_text(format!("responds ok for {entry_text}"))])
         });
     }
 }
 
 /// T8: checks that only a leader commits by counting replicas, and only an entry of its own term
 /// (Raft §5.4.2, Figure 8). Returns whether the rule holds.
-fn own_term(
-    scene: Scene<'_>,
-    to: Index,
-    term_at: Term,
-    term: Term,
-    breaches: &mut Breaches,
+fn check_own_term(
+    context: RaftTraceContext<'_>,
+    to: TraceLogIndex,
+    term_at: TraceTerm,
+    term: TraceTerm,
+    violations: &mut RaftViolations,
 ) -> bool {
-    let me = scene.me();
-    let is_leader = me.role == Role::Leader;
+    let state = context.node_state();
+    let is_leader = state.role == TraceRole::Leader;
     if is_leader && term_at == term {
         return true;
     }
-    breaches.add(Rule::OwnTermCommit, || {
-        let place = entry(to, term_at);
+    violations.add(RaftTraceRule::OwnTermCommit, || {
+        let entry_text = format_entry(to, term_at);
         let message = if is_leader {
             format!(
-                "{}, the leader of term {term}, committed {place} by counting replicas, which is \
+                "{}, the leader of term {term}, committed {entry_text} by counting replicas, which is \
                  only allowed for entries of its own term",
-                scene.name()
+                context.node_name()
             )
         } else {
             format!(
-                "{} committed {place} by counting replicas, but is not the leader of term {term}",
-                scene.name()
+                "{} committed {entry_text} by counting replicas, but is not the leader of term {term}",
+                context.node_name()
             )
         };
-        let role = me.role_at.map(|sight| sight.says("the node's last role change"));
+        let role = state.role_at.map(|event_ref| event_ref.with_text("the node's last role change"));
         let count =
-            scene.sight.says(format!("commits {place} by counting replicas, in term {term}"));
+            context.event_ref.with_text(format!("commits {entry_text} by counting replicas, in term {term}"));
         (message, role.into_iter().chain([count]).collect())
     });
     false
@@ -179,59 +200,74 @@ fn own_term(
 
 /// Returns whether the entry was durable on `node` before the current event; true if unknown.
 fn is_durable(
-    scene: Scene<'_>,
-    node: &NodeState,
-    index: Index,
-    term: Term,
-    clocks: &Clocks,
+    context: RaftTraceContext<'_>,
+    node: &TracedNode,
+    index: TraceLogIndex,
+    term: TraceTerm,
+    clocks: &ClockMonitor,
 ) -> bool {
     if index <= node.snapshot || index <= node.log.base_index() {
         return true;
     }
-    if index <= node.untold && node.log.term_at(index) == Some(term) {
+    if index <= node.maybe_durable_upto && node.log.term_at(index) == Some(term) {
         return true;
     }
-    durable_since(node, index, term).is_some_and(|at| !clocks.is_later(at, scene.sight))
+    durable_since(node, index, term).is_some_and(|at| !clocks.is_later(at, context.event_ref))
 }
 
 /// Returns the event at which the entry first became durable on `node`, if seen so far.
-fn durable_since(node: &NodeState, index: Index, term: Term) -> Option<Sight> {
-    let mark = node.durable.since(index)?;
-    (node.log.term_at(index) == Some(term)).then_some(mark.sight)
+fn durable_since(node: &TracedNode, index: TraceLogIndex, term: TraceTerm) -> Option<RaftEventRef> {
+    let mark = node.durable.first_covering(index)?;
+    (node.log.term_at(index) == Some(term)).then_some(mark.event_ref)
 }
 
 /// Returns the nodes whose clocks were compared to conclude that an fsync on `absent` was too late.
-fn timed(scene: Scene<'_>, index: Index, term: Term, absent: Nodes) -> Nodes {
+fn compared_clocks(
+    context: RaftTraceContext<'_>,
+    index: TraceLogIndex,
+    term: TraceTerm,
+    absent: TraceNodeSet,
+) -> TraceNodeSet {
     let late = |node: &usize| {
-        absent & bit(*node) != 0 && durable_since(&scene.nodes[*node], index, term).is_some()
+        absent & node_bit(*node) != 0 && durable_since(&context.nodes[*node], index, term).is_some()
     };
-    let late = (0..scene.nodes.len()).filter(late).fold(0, |nodes, node| nodes | bit(node));
-    if late == 0 { 0 } else { late | bit(scene.node) }
+    let late = (0..context.nodes.len()).filter(late).fold(0, |nodes, node| nodes | node_bit(node));
+    if late == 0 { 0 } else { late | node_bit(context.node) }
 }
 
-fn durable_fact(node: &NodeState, index: Index) -> Option<Fact> {
-    let mark = node.durable.since(index).or_else(|| node.durable.last())?;
-    Some(mark.sight.says(format!("durable up to {}", entry(mark.upto, mark.term_at))))
+fn durability_evidence(node: &TracedNode, index: TraceLogIndex) -> Option<EventEvidence> {
+    let mark = node.durable.first_covering(index).or_else(|| node.durable.last())?;
+    Some(
+        mark.event_ref
+            .with_text(format!("durable up to {}", format_entry(mark.upto, mark.term_at))),
+    )
 }
 
 /// T9: checks that durable entries survive a restart. Call it when the node's log replay has ended.
-pub(super) fn found_again(scene: Scene<'_>, began: Sight, breaches: &mut Breaches) {
-    let me = scene.me();
-    let Some(owed) = me.replay.and_then(|replay| replay.owed) else {
+pub(super) fn check_recovered_log(
+    context: RaftTraceContext<'_>,
+    start_event: RaftEventRef,
+    violations: &mut RaftViolations,
+) {
+    let state = context.node_state();
+    let Some(expected) = state.replay.and_then(|replay| replay.must_recover) else {
         return;
     };
-    if owed.upto <= me.snapshot || me.log.term_at(owed.upto) == Some(owed.term_at) {
+    if expected.upto <= state.snapshot || state.log.term_at(expected.upto) == Some(expected.term_at)
+    {
         return;
     }
-    breaches.add(Rule::DurableMajority, || {
-        let place = entry(owed.upto, owed.term_at);
-        let (last, term) = me.log.last();
-        let message =
-            format!("{} lost {place} in a restart, although the entry was durable", scene.name());
-        let facts = vec![
-            owed.sight.says(format!("durable up to {place}")),
-            began.says(format!("starts with a log up to {}", entry(last, term))),
+    violations.add(RaftTraceRule::DurableMajority, || {
+        let entry_text = format_entry(expected.upto, expected.term_at);
+        let (last, term) = state.log.last();
+        let message = format!(
+            "{} lost {entry_text} in a restart, although the entry was durable",
+            context.node_name()
+        );
+        let evidence = vec![
+            expected.event_ref.with_text(format!("durable up to {entry_text}")),
+            start_event.with_text(format!("starts with a log up to {}", format_entry(last, term))),
         ];
-        (message, facts)
+        (message, evidence)
     });
 }

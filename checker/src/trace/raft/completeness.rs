@@ -7,40 +7,52 @@
 
 use std::collections::BTreeMap;
 
-use super::breach::{Breaches, Rule, Sight};
-use super::event::{Index, Term};
-use super::log::{Outline, Outlined};
+use super::context::RaftTraceContext;
+use super::describe::format_entry;
+use super::event::{TraceLogIndex, TraceTerm};
+use super::log::{TermLookup, TermOutline};
 use super::names::NameId;
-use super::scene::Scene;
-use super::tell::entry;
+use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
 /// Maximum number of terms kept. The lowest are evicted first.
 const TERMS_MAX: usize = 1 << 12;
 
 /// State of rule T7: each term's leader with its log at election, and its highest commit.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Completeness {
-    elected: BTreeMap<Term, Elected>,
-    counted: BTreeMap<Term, (Index, Sight)>,
+pub(super) struct LeaderCompletenessRule {
+    elected: BTreeMap<TraceTerm, ElectedLeader>,
+    committed: BTreeMap<TraceTerm, (TraceLogIndex, RaftEventRef)>,
 }
 
 #[derive(Debug, Clone)]
-struct Elected {
+struct ElectedLeader {
     member: NameId,
-    log: Outline,
-    sight: Sight,
+    log: TermOutline,
+    event_ref: RaftEventRef,
 }
 
-impl Completeness {
+impl LeaderCompletenessRule {
     /// Checks that a new leader of `term` has the entries committed in lower terms.
-    pub(super) fn leader(&mut self, scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
-        let me = scene.me();
-        let Some(member) = me.member() else { return };
-        let elected = Elected { member, log: me.log.outline(), sight: scene.sight };
+    pub(super) fn on_elected(
+        &mut self,
+        context: RaftTraceContext<'_>,
+        term: TraceTerm,
+        violations: &mut RaftViolations,
+    ) {
+        let state = context.node_state();
+        let Some(member) = state.member() else { return };
+        let elected =
+            ElectedLeader { member, log: state.log.term_outline(), event_ref: context.event_ref };
         // Each term's highest committed index is enough: by T4, a log with that entry has all
         // earlier ones.
-        for (counted_in, (index, at)) in self.counted.range(..term) {
-            compare(scene, term, &elected, (*counted_in, *index, *at), breaches);
+        for (commit_term, (index, at)) in self.committed.range(..term) {
+            check_leader_has_entry(
+                context,
+                term,
+                &elected,
+                (*commit_term, *index, *at),
+                violations,
+            );
         }
         self.elected.insert(term, elected);
         if self.elected.len() > TERMS_MAX {
@@ -49,51 +61,57 @@ impl Completeness {
     }
 
     /// Checks that the known leaders of higher terms have the entry committed at `index` in `term`.
-    pub(super) fn counted(
+    pub(super) fn on_commit(
         &mut self,
-        scene: Scene<'_>,
-        index: Index,
-        term: Term,
-        breaches: &mut Breaches,
+        context: RaftTraceContext<'_>,
+        index: TraceLogIndex,
+        term: TraceTerm,
+        violations: &mut RaftViolations,
     ) {
-        let highest = self.counted.entry(term).or_insert((index, scene.sight));
+        let highest = self.committed.entry(term).or_insert((index, context.event_ref));
         if highest.0 < index {
-            *highest = (index, scene.sight);
+            *highest = (index, context.event_ref);
         }
-        for (led, elected) in self.elected.range(term.saturating_add(1)..) {
-            compare(scene, *led, elected, (term, index, scene.sight), breaches);
+        for (leader_term, elected) in self.elected.range(term.saturating_add(1)..) {
+            check_leader_has_entry(
+                context,
+                *leader_term,
+                elected,
+                (term, index, context.event_ref),
+                violations,
+            );
         }
-        if self.counted.len() > TERMS_MAX {
-            self.counted.pop_first();
+        if self.committed.len() > TERMS_MAX {
+            self.committed.pop_first();
         }
     }
 }
 
-fn compare(
-    scene: Scene<'_>,
-    term: Term,
-    elected: &Elected,
-    (counted_in, index, at): (Term, Index, Sight),
-    breaches: &mut Breaches,
+fn check_leader_has_entry(
+    context: RaftTraceContext<'_>,
+    term: TraceTerm,
+    elected: &ElectedLeader,
+    (commit_term, index, at): (TraceTerm, TraceLogIndex, RaftEventRef),
+    violations: &mut RaftViolations,
 ) {
-    let has = match elected.log.at(index) {
+    let has = match elected.log.lookup(index) {
         // By T8, the committed entry belongs to the term in which it was committed.
-        Outlined::Term(own) if own == counted_in => return,
-        Outlined::Below => return,
-        Outlined::Term(own) => format!("has {}", entry(index, own)),
-        Outlined::PastTheEnd => "ends before that index".into(),
+        TermLookup::Term(own) if own == commit_term => return,
+        TermLookup::Compacted => return,
+        TermLookup::Term(own) => format!("has {}", format_entry(index, own)),
+        TermLookup::PastTheEnd => "ends before that index".into(),
     };
-    breaches.add(Rule::LeaderCompleteness, || {
-        let leader = scene.text(elected.member);
-        let place = entry(index, counted_in);
+    violations.add(RaftTraceRule::LeaderCompleteness, || {
+        let leader = context.member_name(elected.member);
+        let entry_text = format_entry(index, commit_term);
         let message = format!(
-            "{leader} is the leader of term {term} but is missing {place}, which was committed in \
-             term {counted_in}: its log {has}"
+            "{leader} is the leader of term {term} but is missing {entry_text}, which was committed in \
+             term {commit_term}: its log {has}"
         );
-        let facts = vec![
-            at.says(format!("commits {place} by counting replicas, in term {counted_in}")),
-            elected.sight.says(format!("{leader} is leader in term {term}")),
+        let evidence = vec![
+            at.with_text(format!("commits {entry_text} by counting replicas, in term {commit_term}")),
+            elected.event_ref.with_text(format!("{leader} is leader in term {term}")),
         ];
-        (message, facts)
+        (message, evidence)
     });
 }

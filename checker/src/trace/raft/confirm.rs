@@ -14,16 +14,18 @@
 
 use std::collections::VecDeque;
 
-use super::breach::{Breaches, Node, Rests, Rule, Sight};
-use super::event::{Basis, Config, Message, Role, Term};
-use super::letters::{LetterId, Sent, push};
-use super::scene::{Scene, bit};
+use super::context::{RaftTraceContext, node_bit};
+use super::event::{ReadBasis, TraceMessageKind, TraceRole, TraceTerm, VoterConfig};
+use super::send_times::{SendTimes, SentMessageId, push_bounded};
+use super::violation::{
+    RaftEventRef, RaftTraceRule, RaftViolations, TraceAssumptions, TraceNodeIndex,
+};
 
 /// Number of send times remembered per node, about one second's worth.
 const SENT_MAX: usize = 1 << 14;
 
 /// Maximum length of [`PeerExchange::received_at_send`], which covers the messages in flight.
-const CHANGES_MAX: usize = 1 << 12;
+const RECEIVED_AT_SEND_MAX: usize = 1 << 12;
 
 /// Number of terms for which a peer's confirmations are kept.
 const TERMS_MAX: usize = 4;
@@ -32,208 +34,250 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// State of rule T16: the leadership confirmations that each node has received from its peers.
 #[derive(Debug, Clone)]
-pub(super) struct Confirmations {
-    nodes: Vec<Sender>,
+pub(super) struct ReadConfirmationRule {
+    nodes: Vec<NodeMessageLog>,
 }
 
 #[derive(Debug, Clone, Default)]
-struct Sender {
-    sent: Sent<SENT_MAX>,
+struct NodeMessageLog {
+    sent: SendTimes<SENT_MAX>,
     /// The term and event of the node's last leadership transfer (TimeoutNow).
-    offered: Option<(Term, Sight)>,
-    peers: Vec<Peer>,
+    transfer: Option<(TraceTerm, RaftEventRef)>,
+    peers: Vec<PeerExchange>,
 }
 
 /// The messages that one node has exchanged with one peer.
 #[derive(Debug, Clone, Default)]
-struct Peer {
+struct PeerExchange {
     /// The highest message id received from the peer.
-    heard: Option<LetterId>,
+    last_received: Option<SentMessageId>,
     /// Pairs of a message sent to the peer and `last_received` at that time, one per change. Both
     /// components ascend.
-    told: VecDeque<(LetterId, LetterId)>,
+    received_at_send: VecDeque<(SentMessageId, SentMessageId)>,
     /// The peer's latest confirmation in each recent term, by ascending term. A higher term does
     /// not invalidate earlier confirmations.
-    said: VecDeque<Said>,
+    confirmations: VecDeque<TermConfirmation>,
     /// The highest term whose confirmation was evicted.
-    forgotten: Option<Term>,
+    evicted_term: Option<TraceTerm>,
 }
 
 /// A message from a peer that shows which term the peer was in.
 #[derive(Debug, Clone, Copy)]
-struct Said {
-    term: Term,
+struct TermConfirmation {
+    term: TraceTerm,
     /// The last message from this node that the peer had received when it sent the confirmation.
-    after: Option<LetterId>,
-    at: Sight,
+    after: Option<SentMessageId>,
+    at: RaftEventRef,
 }
 
 /// The id, type and term of a message in a `send` or `receive` event.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Letter {
-    pub(super) id: LetterId,
-    pub(super) message: Message,
-    pub(super) term: Term,
+pub(super) struct TracedMessage {
+    pub(super) id: SentMessageId,
+    pub(super) message: TraceMessageKind,
+    pub(super) term: TraceTerm,
 }
 
 /// A `read` event, reduced to the fields that T16 needs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Read {
-    pub(super) basis: Basis,
+pub(super) struct ReadToConfirm {
+    pub(super) basis: ReadBasis,
     /// Arrival time of the request, by the node's own clock.
     pub(super) begun_ns: u64,
-    pub(super) term: Term,
+    pub(super) term: TraceTerm,
 }
 
-impl Confirmations {
-    pub(super) fn of(n_nodes: usize) -> Confirmations {
-        let peers = vec![Peer::default(); n_nodes];
-        let sender = Sender { peers, ..Sender::default() };
-        Confirmations { nodes: vec![sender; n_nodes] }
+impl ReadConfirmationRule {
+    pub(super) fn new(n_nodes: usize) -> ReadConfirmationRule {
+        let peers = vec![PeerExchange::default(); n_nodes];
+        let sender = NodeMessageLog { peers, ..NodeMessageLog::default() };
+        ReadConfirmationRule { nodes: vec![sender; n_nodes] }
     }
 
     /// Records a sent message. `to` is `None` if the recipient is not a traced node.
-    pub(super) fn sent(&mut self, sight: Sight, to: Option<Node>, letter: Letter) {
-        let me = &mut self.nodes[usize::from(sight.node)];
-        me.sent.add(letter.id, sight.mono_ns);
-        if letter.message == Message::TimeoutNow {
-            me.offered = Some((letter.term, sight));
+    pub(super) fn on_send(
+        &mut self,
+        event_ref: RaftEventRef,
+        to: Option<TraceNodeIndex>,
+        traced: TracedMessage,
+    ) {
+        let node_log = &mut self.nodes[usize::from(event_ref.node)];
+        node_log.sent.record(traced.id, event_ref.mono_ns);
+        if traced.message == TraceMessageKind::TimeoutNow {
+            node_log.transfer = Some((traced.term, event_ref));
         }
-        let Some(peer) = to.and_then(|to| me.peers.get_mut(to)) else {
+        let Some(peer) = to.and_then(|to| node_log.peers.get_mut(to)) else {
             return;
         };
-        if let Some(heard) = peer.heard
-            && peer.told.back().is_none_or(|(_, known)| *known < heard)
+        if let Some(last_received) = peer.last_received
+            && peer.received_at_send.back().is_none_or(|(_, known)| *known < last_received)
         {
-            push(&mut peer.told, (letter.id, heard), CHANGES_MAX);
+            push_bounded(
+                &mut peer.received_at_send,
+                (traced.id, last_received),
+                RECEIVED_AT_SEND_MAX,
+            );
         }
     }
 
     /// Records a message received from node `from`.
-    pub(super) fn received(&mut self, sight: Sight, from: Node, letter: Letter) {
-        let Letter { id, message, term } = letter;
-        let to = usize::from(sight.node);
-        let told = &mut self.nodes[from].peers[to].told;
-        while told.get(1).is_some_and(|(since, _)| *since <= id) {
-            told.pop_front();
+    pub(super) fn on_receive(
+        &mut self,
+        event_ref: RaftEventRef,
+        from: TraceNodeIndex,
+        traced: TracedMessage,
+    ) {
+        let TracedMessage { id, message, term } = traced;
+        let to = usize::from(event_ref.node);
+        let history = &mut self.nodes[from].peers[to].received_at_send;
+        while history.get(1).is_some_and(|(since, _)| *since <= id) {
+            history.pop_front();
         }
-        let after = told.front().map(|(_, heard)| *heard);
+        let after = history.front().map(|(_, last_received)| *last_received);
         let peer = &mut self.nodes[to].peers[from];
-        peer.heard = peer.heard.max(Some(id));
+        peer.last_received = peer.last_received.max(Some(id));
         // Pre-votes carry a prospective term, not the sender's own. None of the three confirms a
         // leader.
-        if !matches!(message, Message::PreVote | Message::PreVoteReply | Message::Vote) {
-            peer.says(Said { term, after, at: sight });
+        if !matches!(
+            message,
+            TraceMessageKind::PreVote | TraceMessageKind::PreVoteReply | TraceMessageKind::Vote
+        ) {
+            peer.record_confirmation(TermConfirmation { term, after, at: event_ref });
         }
     }
 
     /// Checks that a majority confirmed the leader for this ReadIndex or lease read.
-    pub(super) fn read(&self, scene: Scene<'_>, read: Read, breaches: &mut Breaches) {
-        let Some(start) = scene.me().start.as_ref().filter(|_| scene.me().role == Role::Leader)
+    pub(super) fn check_read(
+        &self,
+        context: RaftTraceContext<'_>,
+        read: ReadToConfirm,
+        violations: &mut RaftViolations,
+    ) {
+        let Some(start) = context
+            .node_state()
+            .start
+            .as_ref()
+            .filter(|_| context.node_state().role == TraceRole::Leader)
         else {
             return;
         };
         // A read that starts after it ends has an unusable timestamp.
-        if read.begun_ns > scene.sight.mono_ns {
+        if read.begun_ns > context.event_ref.mono_ns {
             return;
         }
-        let (since_ns, how) = match read.basis {
-            Basis::ReadIndex => (read.begun_ns, "since the read arrived"),
-            Basis::Lease => {
-                self.lease(scene, read, breaches);
+        let (since_ns, requirement) = match read.basis {
+            ReadBasis::ReadIndex => (read.begun_ns, "since the read arrived"),
+            ReadBasis::Lease => {
+                self.check_no_transfer(context, read, violations);
                 let lease_ns = start.election_ms.saturating_mul(NS_PER_MS);
                 (
                     read.begun_ns.saturating_sub(lease_ns),
                     "within one election timeout before the read arrived",
                 )
             }
-            Basis::Local | Basis::Other => return,
+            ReadBasis::Local | ReadBasis::Other => return,
         };
-        let me = &self.nodes[scene.node];
-        let is_there = |node: Node| {
-            let peer = &me.peers[node];
-            let said = peer.said.iter().find(|said| said.term == read.term);
-            let after =
-                said.and_then(|said| said.after).filter(|(life, _)| *life == start.incarnation);
-            node == scene.node
-                || peer.forgotten >= Some(read.term)
-                || after.is_some_and(|after| me.left_ns(after) >= since_ns)
+        let node_log = &self.nodes[context.node];
+        let has_confirmed = |node: TraceNodeIndex| {
+            let peer = &node_log.peers[node];
+            let confirmation =
+                peer.confirmations.iter().find(|confirmation| confirmation.term == read.term);
+            let after = confirmation
+                .and_then(|confirmation| confirmation.after)
+                .filter(|(incarnation, _)| *incarnation == start.incarnation);
+            node == context.node
+                || peer.evicted_term >= Some(read.term)
+                || after.is_some_and(|after| node_log.sent_ns(after) >= since_ns)
         };
         // During joint consensus, every election needs a majority of the old voters, so their
         // confirmations suffice. The new voters may not know of the change yet.
-        let config = &scene.me().config;
-        let deciding = Config {
+        let config = &context.node_state().config;
+        let deciding = VoterConfig {
             voters: config.voters_old.as_ref().unwrap_or(&config.voters).clone(),
             voters_old: None,
         };
-        let missing = scene.majority_missing(&deciding, |member, _| {
-            scene.homes.get(&member).is_none_or(|home| is_there(*home))
+        let missing = context.find_missing_majority(&deciding, |member, _| {
+            context.member_nodes.get(&member).is_none_or(|home| has_confirmed(*home))
         });
         let Some(missing) = missing else { return };
-        let rests = Rests { absent: missing.absent, timed: bit(scene.node) };
-        breaches.add_resting(Rule::ConfirmedReads, rests, || {
-            let (name, term, at) = (scene.name(), read.term, scene.sight);
+        let assumptions = TraceAssumptions {
+            complete_traces: missing.absent,
+            comparable_clocks: node_bit(context.node),
+        };
+        violations.add_conditional(RaftTraceRule::ConfirmedReads, assumptions, || {
+            let (name, term, at) = (context.node_name(), read.term, context.event_ref);
             let message = format!(
                 "{name} served a read as the leader of term {term} without a majority: there are \
-                 {} voters, but only {} had confirmed its leadership {how}",
-                missing.n_voters, missing.n_there
+                 {} voters, but only {} had confirmed its leadership {requirement}",
+                missing.n_voters, missing.n_counted
             );
             let last = (0..self.nodes.len())
-                .filter(|node| *node != scene.node && !is_there(*node))
+                .filter(|node| *node != context.node && !has_confirmed(*node))
                 .filter_map(|node| {
-                    let said = me.peers[node].said.iter().rfind(|said| said.term <= read.term)?;
+                    let confirmation = node_log.peers[node]
+                        .confirmations
+                        .iter()
+                        .rfind(|confirmation| confirmation.term <= read.term)?;
                     let text = format!(
                         "the last confirmation from {} before the read, in term {}",
-                        scene.nodes[node].name, said.term
+                        context.nodes[node].name, confirmation.term
                     );
-                    Some(said.at.says(text))
+                    Some(confirmation.at.with_text(text))
                 });
-            let came_us = at.mono_ns.saturating_sub(read.begun_ns) / 1_000;
-            let answer = at.says(format!(
-                "serves a read in term {term}; the request arrived {came_us} us earlier"
+            let waited_us = at.mono_ns.saturating_sub(read.begun_ns) / 1_000;
+            let response = at.with_text(format!(
+                "serves a read in term {term}; the request arrived {waited_us} us earlier"
             ));
-            (message, last.chain([answer]).collect())
+            (message, last.chain([response]).collect())
         });
     }
 
-    fn lease(&self, scene: Scene<'_>, read: Read, breaches: &mut Breaches) {
-        let offered = self.nodes[scene.node].offered.filter(|(term, _)| *term == read.term);
-        let Some((term, offered)) = offered else { return };
-        breaches.add(Rule::ConfirmedReads, || {
-            let name = scene.name();
+    fn check_no_transfer(
+        &self,
+        context: RaftTraceContext<'_>,
+        read: ReadToConfirm,
+        violations: &mut RaftViolations,
+    ) {
+        let transfer = self.nodes[context.node].transfer.filter(|(term, _)| *term == read.term);
+        let Some((term, transfer)) = transfer else { return };
+        violations.add(RaftTraceRule::ConfirmedReads, || {
+            let name = context.node_name();
             let message = format!(
                 "{name} served a lease read in term {term} after it had started a leadership \
                  transfer"
             );
-            let facts = vec![
-                offered.says(format!("starts a leadership transfer in term {term}")),
-                scene.sight.says(format!("serves a lease read in term {term}")),
+            let evidence = vec![
+                transfer.with_text(format!("starts a leadership transfer in term {term}")),
+                context.event_ref.with_text(format!("serves a lease read in term {term}")),
             ];
-            (message, facts)
+            (message, evidence)
         });
     }
 }
 
-impl Peer {
-    fn says(&mut self, word: Said) {
-        let place = self.said.partition_point(|said| said.term < word.term);
-        match self.said.get_mut(place) {
-            Some(said) if said.term == word.term => {
-                if said.after <= word.after {
-                    *said = word;
+impl PeerExchange {
+    fn record_confirmation(&mut self, latest: TermConfirmation) {
+        let index =
+            self.confirmations.partition_point(|confirmation| confirmation.term < latest.term);
+        match self.confirmations.get_mut(index) {
+            Some(confirmation) if confirmation.term == latest.term => {
+                if confirmation.after <= latest.after {
+                    *confirmation = latest;
                 }
             }
-            _ => self.said.insert(place, word),
+            _ => self.confirmations.insert(index, latest),
         }
-        if self.said.len() > TERMS_MAX {
-            self.forgotten = self.forgotten.max(self.said.pop_front().map(|said| said.term));
+        if self.confirmations.len() > TERMS_MAX {
+            self.evicted_term = self
+                .evicted_term
+                .max(self.confirmations.pop_front().map(|confirmation| confirmation.term));
         }
     }
 }
 
-impl Sender {
+impl NodeMessageLog {
     /// Returns the message's send time, or an upper bound on it if the message was evicted.
-    fn left_ns(&self, id: LetterId) -> u64 {
-        self.sent.first_from(id).map_or(u64::MAX, |(_, left_ns)| left_ns)
+    fn sent_ns(&self, id: SentMessageId) -> u64 {
+        self.sent.lower_bound(id).map_or(u64::MAX, |(_, left_ns)| left_ns)
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::breach::{Breaches, Rule, Sight};
-use super::event::{Message, Start, Term};
+use super::context::RaftTraceContext;
+use super::event::{RaftStartEvent, TraceMessageKind, TraceTerm};
 use super::names::NameId;
-use super::scene::Scene;
+use super::violation::{RaftEventRef, RaftTraceRule, RaftViolations};
 
 /// Maximum number of votes kept, enough for 13,000 elections among five nodes. The lowest terms are
 /// evicted first.
@@ -13,79 +13,96 @@ const VOTES_MAX: usize = 1 << 16;
 
 /// State of rules T1 and T2: the votes and the leader of each term.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Election {
-    votes: BTreeMap<(Term, NameId), (NameId, Sight)>,
-    leaders: BTreeMap<Term, (NameId, Sight)>,
+pub(super) struct ElectionRules {
+    votes: BTreeMap<(TraceTerm, NameId), (NameId, RaftEventRef)>,
+    leaders: BTreeMap<TraceTerm, (NameId, RaftEventRef)>,
 }
 
-impl Election {
+impl ElectionRules {
     /// Checks a newly persisted term and vote against the node's earlier votes.
-    pub(super) fn hard(
+    pub(super) fn check_hard_state(
         &mut self,
-        scene: Scene<'_>,
-        term: Term,
+        context: RaftTraceContext<'_>,
+        term: TraceTerm,
         vote: Option<NameId>,
-        breaches: &mut Breaches,
+        violations: &mut RaftViolations,
     ) {
-        let me = scene.me();
-        let Some(member) = me.member() else { return };
-        let (term_before, vote_before) = me.hard;
+        let state = context.node_state();
+        let Some(member) = state.member() else { return };
+        let (term_before, vote_before) = state.hard;
         if term == term_before
             && vote.is_none()
             && let Some(before) = vote_before
         {
-            self.forgotten(scene, term, before, breaches);
+            self.report_lost_vote(context, term, before, violations);
         }
-        self.voted(scene, term, member, vote, breaches);
+        self.record_vote(context, term, member, vote, violations);
     }
 
     /// Checks that a restarted node recovered the vote that it had persisted.
-    pub(super) fn start(&mut self, scene: Scene<'_>, start: &Start, breaches: &mut Breaches) {
-        let me = scene.me();
-        if me.member() == Some(start.member)
-            && me.hard.0 == start.term
+    pub(super) fn check_start(
+        &mut self,
+        context: RaftTraceContext<'_>,
+        start: &RaftStartEvent,
+        violations: &mut RaftViolations,
+    ) {
+        let state = context.node_state();
+        if state.member() == Some(start.member)
+            && state.hard.0 == start.term
             && start.vote.is_none()
-            && let Some(before) = me.hard.1
+            && let Some(before) = state.hard.1
         {
-            self.forgotten(scene, start.term, before, breaches);
+            self.report_lost_vote(context, start.term, before, violations);
         }
-        self.voted(scene, start.term, start.member, start.vote, breaches);
+        self.record_vote(context, start.term, start.member, start.vote, violations);
     }
 
-    fn forgotten(&self, scene: Scene<'_>, term: Term, before: NameId, breaches: &mut Breaches) {
-        breaches.add(Rule::OneVote, || {
+    fn report_lost_vote(
+        &self,
+        context: RaftTraceContext<'_>,
+        term: TraceTerm,
+        before: NameId,
+        violations: &mut RaftViolations,
+    ) {
+        violations.add(RaftTraceRule::OneVote, || {
             let message = format!(
                 "{} forgot its vote for {} in term {term}",
-                scene.name(),
-                scene.text(before)
+                context.node_name(),
+                context.member_name(before)
             );
-            let voted = scene.me().hard_at.map(|sight| {
-                sight.says(format!("vote for {} in term {term} is durable", scene.text(before)))
+            let voted = context.node_state().hard_at.map(|event_ref| {
+                event_ref.with_text(format!(
+                    "vote for {} in term {term} is durable",
+                    context.member_name(before)
+                ))
             });
-            let now = scene.sight.says(format!("term {term} without a vote"));
+            let now = context.event_ref.with_text(format!("term {term} without a vote"));
             (message, voted.into_iter().chain([now]).collect())
         });
     }
 
-    fn voted(
+    fn record_vote(
         &mut self,
-        scene: Scene<'_>,
-        term: Term,
+        context: RaftTraceContext<'_>,
+        term: TraceTerm,
         member: NameId,
         vote: Option<NameId>,
-        breaches: &mut Breaches,
+        violations: &mut RaftViolations,
     ) {
         let Some(vote) = vote else { return };
-        let (before, at) = *self.votes.entry((term, member)).or_insert((vote, scene.sight));
+        let (before, at) = *self.votes.entry((term, member)).or_insert((vote, context.event_ref));
         if before != vote {
-            breaches.add(Rule::OneVote, || {
-                let (first, second) = (scene.text(before), scene.text(vote));
+            violations.add(RaftTraceRule::OneVote, || {
+                let (first, second) = (context.member_name(before), context.member_name(vote));
                 let message = format!(
                     "{} voted twice in term {term}: for {first} and for {second}",
-                    scene.text(member)
+                    context.member_name(member)
                 );
                 let vote = |name: &str| format!("vote for {name} in term {term} is durable");
-                (message, vec![at.says(vote(first)), scene.sight.says(vote(second))])
+                (
+                    message,
+                    vec![at.with_text(vote(first)), context.event_ref.with_text(vote(second))],
+                )
             });
         }
         if self.votes.len() > VOTES_MAX {
@@ -94,86 +111,104 @@ impl Election {
     }
 
     /// Checks that a vote is durable before the reply that grants it is sent.
-    pub(super) fn send(
+    pub(super) fn check_send(
         &self,
-        scene: Scene<'_>,
+        context: RaftTraceContext<'_>,
         to: NameId,
-        message: Message,
-        term: Term,
+        message: TraceMessageKind,
+        term: TraceTerm,
         ok: Option<bool>,
-        breaches: &mut Breaches,
+        violations: &mut RaftViolations,
     ) {
-        let Some(member) = scene.me().member() else { return };
-        if (message, ok) != (Message::VoteReply, Some(true)) {
+        let Some(member) = context.node_state().member() else { return };
+        if (message, ok) != (TraceMessageKind::VoteReply, Some(true)) {
             return;
         }
         let vote = self.votes.get(&(term, member));
-        if vote.is_some_and(|(vote, _)| scene.is_same(*vote, to)) {
+        if vote.is_some_and(|(vote, _)| context.is_same_member(*vote, to)) {
             return;
         }
-        breaches.add(Rule::OneVote, || {
-            let candidate = scene.text(to);
+        violations.add(RaftTraceRule::OneVote, || {
+            let candidate = context.member_name(to);
             let message = format!(
                 "{} granted {candidate} its vote in term {term} before the vote was durable",
-                scene.name()
+                context.node_name()
             );
             let other = vote.map(|(vote, at)| {
-                at.says(format!("vote for {} in term {term} is durable", scene.text(*vote)))
+                at.with_text(format!(
+                    "vote for {} in term {term} is durable",
+                    context.member_name(*vote)
+                ))
             });
-            let grant = scene.sight.says(format!("vote reply (yes) to {candidate}, term {term}"));
+            let grant = context
+                .event_ref
+                .with_text(format!("vote reply (yes) to {candidate}, term {term}"));
             (message, other.into_iter().chain([grant]).collect())
         });
     }
 
     /// Checks that a new leader is the only one in `term` and was elected by a majority.
-    pub(super) fn leader(&mut self, scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
-        let Some(member) = scene.me().member() else { return };
-        let (first, at) = *self.leaders.entry(term).or_insert((member, scene.sight));
-        let says = |sight: Sight, leader: NameId| {
-            sight.says(format!("{} is leader in term {term}", scene.text(leader)))
+    pub(super) fn check_leader(
+        &mut self,
+        context: RaftTraceContext<'_>,
+        term: TraceTerm,
+        violations: &mut RaftViolations,
+    ) {
+        let Some(member) = context.node_state().member() else { return };
+        let (first, at) = *self.leaders.entry(term).or_insert((member, context.event_ref));
+        let cite = |event_ref: RaftEventRef, leader: NameId| {
+            event_ref.with_text(format!("{} is leader in term {term}", context.member_name(leader)))
         };
         if first != member {
-            breaches.add(Rule::ElectionSafety, || {
+            violations.add(RaftTraceRule::ElectionSafety, || {
                 let message = format!(
                     "term {term} has two leaders, {} and {}",
-                    scene.text(first),
-                    scene.text(member)
+                    context.member_name(first),
+                    context.member_name(member)
                 );
-                (message, vec![says(at, first), says(scene.sight, member)])
+                (message, vec![cite(at, first), cite(context.event_ref, member)])
             });
         }
-        self.elected(scene, term, member, breaches);
+        self.check_vote_majority(context, term, member, violations);
         if self.leaders.len() > VOTES_MAX {
             self.leaders.pop_first();
         }
     }
 
-    fn elected(&self, scene: Scene<'_>, term: Term, member: NameId, breaches: &mut Breaches) {
+    fn check_vote_majority(
+        &self,
+        context: RaftTraceContext<'_>,
+        term: TraceTerm,
+        member: NameId,
+        violations: &mut RaftViolations,
+    ) {
         let vote_of = |voter: NameId| self.votes.get(&(term, voter));
-        let config = &scene.me().config;
+        let config = &context.node_state().config;
         let has_voted = |voter: NameId| vote_of(voter).is_some_and(|(vote, _)| *vote == member);
-        let Some(missing) = scene.majority_missing(config, |voter, _| has_voted(voter)) else {
+        let Some(missing) = context.find_missing_majority(config, |voter, _| has_voted(voter))
+        else {
             return;
         };
-        breaches.add_absent(Rule::ElectionSafety, missing.absent, || {
-            let (n_there, n_voters) = (missing.n_there, missing.n_voters);
-            let leader = scene.text(member);
+        violations.add_if_complete(RaftTraceRule::ElectionSafety, missing.absent, || {
+            let (n_votes, n_voters) = (missing.n_counted, missing.n_voters);
+            let leader = context.member_name(member);
             let message = format!(
-                "{leader} became leader in term {term} with durable votes from only {n_there} of \
+                "{leader} became leader in term {term} with durable votes from only {n_votes} of \
                  {n_voters} voters"
             );
-            let votes = config.sets().flatten().filter_map(|voter| {
+            let votes = config.voter_sets().flatten().filter_map(|voter| {
                 let (vote, at) = vote_of(*voter)?;
-                Some(at.says(format!(
+                Some(at.with_text(format!(
                     "{} votes for {} in term {term}",
-                    scene.text(*voter),
-                    scene.text(*vote)
+                    context.member_name(*voter),
+                    context.member_name(*vote)
                 )))
             });
-            let mut facts: Vec<_> = votes.collect();
-            facts.dedup();
-            facts.push(scene.sight.says(format!("{leader} is leader in term {term}")));
-            (message, facts)
+            let mut evidence: Vec<_> = votes.collect();
+            evidence.dedup();
+            evidence
+                .push(context.event_ref.with_text(format!("{leader} is leader in term {term}")));
+            (message, evidence)
         });
     }
 }

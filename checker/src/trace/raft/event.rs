@@ -6,14 +6,14 @@
 use super::names::NameId;
 
 /// A 1-based Raft log index; 0 means no entry.
-pub type Index = u64;
+pub type TraceLogIndex = u64;
 
 /// A Raft term, starting at 0.
-pub type Term = u64;
+pub type TraceTerm = u64;
 
 /// The fields common to all events of a Raft trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Told {
+pub struct RaftEventHeader {
     /// The node's incarnation, which increases with each restart.
     pub incarnation: u64,
     /// The event's sequence number within the incarnation, starting at 0.
@@ -26,43 +26,43 @@ pub struct Told {
 
 /// An event in a Raft node's trace, with its line number and timestamps.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Event {
+pub(super) struct RaftTraceEvent {
     /// The 1-based line number in the trace file.
     pub(super) line: u32,
     /// Time on the host's monotonic clock, with the node's clock offset removed.
     pub(super) mono_ns: u64,
     /// Lamport timestamp, above that of every event of another node that happened before.
     pub(super) lamport: u64,
-    pub(super) what: What,
+    pub(super) kind: RaftEventKind,
 }
 
 /// The kind and payload of a Raft trace event.
 #[derive(Debug, Clone, PartialEq)]
-pub enum What {
+pub enum RaftEventKind {
     /// The first event of an incarnation.
-    Start(Box<Start>),
+    Start(Box<RaftStartEvent>),
     /// The node persisted its hard state: current term and vote.
     Hard {
         /// The persisted term.
-        term: Term,
+        term: TraceTerm,
         /// The candidate voted for in that term, if any.
         vote: Option<NameId>,
     },
     /// The node changed its role.
     Role {
         /// The new role.
-        role: Role,
+        role: TraceRole,
         /// The node's current term.
-        term: Term,
+        term: TraceTerm,
         /// Index and term of the last log entry.
-        last: (Index, Term),
+        last: (TraceLogIndex, TraceTerm),
     },
     /// An entry was appended to the log. It is not durable yet, unless it is `replayed`.
     Append {
         /// The entry's log index.
-        index: Index,
+        index: TraceLogIndex,
         /// The entry's term.
-        term: Term,
+        term: TraceTerm,
         /// Hash of the entry's content.
         digest: u64,
         /// Whether the entry is a configuration change.
@@ -73,73 +73,73 @@ pub enum What {
     /// A suffix of the log was removed.
     Truncate {
         /// Index of the first removed entry.
-        from: Index,
+        from: TraceLogIndex,
         /// The node's current term.
-        term: Term,
+        term: TraceTerm,
     },
     /// The log became durable up to an index.
     Fsync {
         /// The highest durable index.
-        upto: Index,
+        upto: TraceLogIndex,
         /// The term of the entry at `upto`.
-        term_at: Term,
+        term_at: TraceTerm,
         /// Whether the event reports what was recovered from disk at start-up.
         replayed: bool,
     },
     /// The node's commit index advanced.
     Commit {
         /// The new commit index.
-        to: Index,
+        to: TraceLogIndex,
         /// The term of the entry at `to`.
-        term_at: Term,
+        term_at: TraceTerm,
         /// How the node learned of the commit.
-        by: By,
+        by: CommitSource,
         /// The node's current term.
-        term: Term,
+        term: TraceTerm,
     },
     /// An entry was applied to the state machine.
-    Apply(Apply),
+    Apply(ApplyEvent),
     /// The node took a snapshot of its state machine.
     SnapTake {
         /// The last index included in the snapshot.
-        index: Index,
+        index: TraceLogIndex,
         /// The term of the entry at `index`.
-        term_at: Term,
+        term_at: TraceTerm,
         /// Hash of the state machine.
         state_hash: u64,
     },
     /// The state machine was replaced by a snapshot.
     SnapInstall {
         /// The last index included in the snapshot.
-        index: Index,
+        index: TraceLogIndex,
         /// The term of the entry at `index`.
-        term_at: Term,
+        term_at: TraceTerm,
         /// Hash of the state machine.
         state_hash: u64,
     },
     /// The node's cluster configuration changed or was committed.
     Config {
         /// The log index of the configuration entry.
-        index: Index,
+        index: TraceLogIndex,
         /// The reason for the event.
-        stage: Stage,
+        stage: ConfigStage,
         /// The configuration's voters.
-        config: Box<Config>,
+        config: Box<VoterConfig>,
     },
     /// The node is about to respond to a client's command.
-    Ack(Ack),
+    Ack(AckEvent),
     /// The node is about to serve a read.
     Read {
         /// The read index, up to which entries must be applied first.
-        index: Index,
+        index: TraceLogIndex,
         /// The node's applied index.
-        applied: Index,
+        applied: TraceLogIndex,
         /// The mechanism that guarantees the read's freshness.
-        basis: Basis,
+        basis: ReadBasis,
         /// Arrival time of the request on the host's monotonic clock.
         begun_ns: u64,
         /// The node's current term.
-        term: Term,
+        term: TraceTerm,
     },
     /// The node is about to send a message.
     Send {
@@ -148,9 +148,9 @@ pub enum What {
         /// The Lamport timestamp in the message's frame.
         stamp: u64,
         /// The message type.
-        message: Message,
+        message: TraceMessageKind,
         /// The term that the message carries.
-        term: Term,
+        term: TraceTerm,
         /// For a reply, whether the request was granted.
         ok: Option<bool>,
     },
@@ -163,14 +163,14 @@ pub enum What {
         /// The Lamport timestamp in the message's frame.
         stamp: u64,
         /// The message type.
-        message: Message,
+        message: TraceMessageKind,
         /// The term that the message carries.
-        term: Term,
+        term: TraceTerm,
     },
     /// A report of the node's counters, emitted once a second.
     Health {
         /// The node's commit index.
-        commit: Index,
+        commit: TraceLogIndex,
         /// Number of messages sent in this incarnation.
         messages: u64,
         /// Number of entries appended in this incarnation.
@@ -180,27 +180,27 @@ pub enum What {
 
 /// A Raft node's recovered state and settings at the start of an incarnation.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Start {
+pub struct RaftStartEvent {
     /// The node's incarnation, which increases with each restart.
     pub incarnation: u64,
     /// The node's member name in the cluster.
     pub member: NameId,
     /// The recovered term.
-    pub term: Term,
+    pub term: TraceTerm,
     /// The recovered vote in that term, if any.
     pub vote: Option<NameId>,
     /// Index and term of the entry just before the first one in the log.
-    pub base: (Index, Term),
+    pub base: (TraceLogIndex, TraceTerm),
     /// Index and term of the last log entry.
-    pub last: (Index, Term),
+    pub last: (TraceLogIndex, TraceTerm),
     /// The recovered commit index.
-    pub commit: Index,
+    pub commit: TraceLogIndex,
     /// The last index reflected in the state machine.
-    pub applied: Index,
+    pub applied: TraceLogIndex,
     /// Hash of the state machine.
     pub state_hash: u64,
     /// The cluster configuration in force.
-    pub config: Config,
+    pub config: VoterConfig,
     /// Whether client sessions deduplicate retried commands.
     pub sessions: bool,
     /// The minimum election timeout.
@@ -211,40 +211,40 @@ pub struct Start {
 
 /// A cluster configuration: the members that count in elections and commits.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Config {
+pub struct VoterConfig {
     /// The voters, sorted. In a joint configuration, these are the new voters.
     pub voters: Vec<NameId>,
     /// The old voters of a joint configuration, sorted. Decisions need a majority of both sets.
     pub voters_old: Option<Vec<NameId>>,
 }
 
-impl Config {
+impl VoterConfig {
     /// Returns the voter sets, in each of which a decision needs a majority.
-    pub(super) fn sets(&self) -> impl Iterator<Item = &[NameId]> {
+    pub(super) fn voter_sets(&self) -> impl Iterator<Item = &[NameId]> {
         [Some(self.voters.as_slice()), self.voters_old.as_deref()].into_iter().flatten()
     }
 }
 
 /// The application of a log entry to the state machine.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Apply {
+pub struct ApplyEvent {
     /// The entry's log index.
-    pub index: Index,
+    pub index: TraceLogIndex,
     /// The entry's term.
-    pub term_at: Term,
+    pub term_at: TraceTerm,
     /// Hash of the entry's content.
     pub digest: u64,
     /// Hash of the state machine after the entry was applied.
     pub state_hash: u64,
     /// The client command in the entry, if any.
-    pub command: Option<Command>,
+    pub command: Option<TraceCommandId>,
     /// Whether the command took effect; false for a session duplicate or a rejected command.
     pub effect: bool,
 }
 
 /// Identifies a client command in a Raft trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Command {
+pub struct TraceCommandId {
     /// The client that issued the command.
     pub client: NameId,
     /// The session id; `None` if a retry of the command may take effect again.
@@ -255,17 +255,17 @@ pub struct Command {
 
 /// A Raft node's response to a client command.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Ack {
+pub struct AckEvent {
     /// The log index of the command's entry; 0 if it has none.
-    pub index: Index,
+    pub index: TraceLogIndex,
     /// The term of the entry at `index`.
-    pub term_at: Term,
+    pub term_at: TraceTerm,
     /// Hash of the entry's content.
     pub digest: u64,
     /// The command being acknowledged, if traced.
-    pub command: Option<Command>,
+    pub command: Option<TraceCommandId>,
     /// The outcome reported to the client.
-    pub outcome: Outcome,
+    pub outcome: AckOutcome,
     /// Whether applying the command always changes the state unless it is rejected; false for
     /// `cas`.
     pub always_takes_effect: bool,
@@ -273,7 +273,7 @@ pub struct Ack {
 
 /// The outcome that a Raft node reported to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AckOutcome {
     /// The command took effect.
     Ok,
     /// The command did not take effect and never will.
@@ -284,7 +284,7 @@ pub enum Outcome {
 
 /// The role of a Raft node, as recorded in its trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum TraceRole {
     /// Replicates the leader's log and votes in elections.
     Follower,
     /// Runs a pre-vote to find out whether it could win an election.
@@ -299,7 +299,7 @@ pub enum Role {
 
 /// How a node learned that an entry is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum By {
+pub enum CommitSource {
     /// The node counted acknowledgements itself.
     Count,
     /// The leader sent its commit index.
@@ -314,7 +314,7 @@ pub enum By {
 
 /// The reason for a configuration event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum ConfigStage {
     /// The configuration's entry was appended to the log.
     Appended,
     /// The configuration's entry was committed.
@@ -327,7 +327,7 @@ pub enum Stage {
 
 /// The mechanism that guarantees a read's freshness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Basis {
+pub enum ReadBasis {
     /// A majority confirmed the leader after the request arrived.
     ReadIndex,
     /// The leader holds a lease.
@@ -340,7 +340,7 @@ pub enum Basis {
 
 /// The type of a Raft message in a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Message {
+pub enum TraceMessageKind {
     /// A RequestVote request.
     Vote,
     /// The reply to a RequestVote request.
@@ -367,22 +367,31 @@ pub enum Message {
     Other,
 }
 
-impl Message {
+impl TraceMessageKind {
     /// Returns the human-readable name of the message type.
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn display_name(self) -> &'static str {
         match self {
-            Message::Vote => "vote request",
-            Message::VoteReply => "vote reply",
-            Message::PreVote => "pre-vote request",
-            Message::PreVoteReply => "pre-vote reply",
-            Message::Append => "append",
-            Message::AppendReply => "append reply",
-            Message::Heartbeat => "heartbeat",
-            Message::HeartbeatReply => "heartbeat reply",
-            Message::Snapshot => "snapshot",
-            Message::SnapshotReply => "snapshot reply",
-            Message::TimeoutNow => "timeout-now",
-            Message::Other => "message",
+            TraceMessageKind::Vote => "vote request",
+            TraceMessageKind::VoteReply => "vote reply",
+            TraceMessageKind::PreVote => "pre-vote request",
+            TraceMessageKind::PreVoteReply => "pre-vote reply",
+            TraceMessageKind::Append => "append",
+            TraceMessageKind::AppendReply => "append reply",
+            TraceMessageKind::Heartbeat => "heartbeat",
+            TraceMessageKind::HeartbeatReply => "heartbeat reply",
+            TraceMessageKind::Snapshot => "snapshot",
+            TraceMessageKind::SnapshotReply => "snapshot reply",
+            TraceMessageKind::TimeoutNow => "timeout-now",
+            TraceMessageKind::Other => "message",
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    AckEvent as Ack, AckOutcome as Outcome, ApplyEvent as Apply, CommitSource as By,
+    ConfigStage as Stage, RaftEventHeader as Told, RaftEventKind as What, RaftStartEvent as Start,
+    ReadBasis as Basis, TraceCommandId as Command, TraceLogIndex as Index,
+    TraceMessageKind as Message, TraceRole as Role, TraceTerm as Term, VoterConfig as Config,
+};

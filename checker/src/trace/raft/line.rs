@@ -5,19 +5,20 @@
 use std::borrow::Cow;
 
 use super::event::{
-    Ack, Apply, Basis, By, Command, Config, Message, Outcome, Role, Stage, Start, Term, What,
+    AckEvent, AckOutcome, ApplyEvent, CommitSource, ConfigStage, RaftEventKind, RaftStartEvent,
+    ReadBasis, TraceCommandId, TraceMessageKind, TraceRole, TraceTerm, VoterConfig,
 };
-use super::names::{NameId, Names};
-use super::scan::{Fields, Refusal, Value, hash, pair};
-use super::words::MessageId;
+use super::keywords::MessageId;
+use super::names::{NameId, RaftNameInterner};
+use super::scan::{FieldScanner, LineScanError, ScannedValue, parse_hash, parse_pair};
 use crate::trace::envelope::host_time_ns;
 
 /// The `kind` of an incarnation's first event.
-pub(super) const START: &str = "raft_start";
+pub(super) const START_KIND: &str = "raft_start";
 
 /// The parsed fields of a trace line: the union over all event kinds, each one optional.
 #[derive(Default)]
-pub(super) struct Line<'a> {
+pub(super) struct RaftTraceLine<'a> {
     node: Option<Cow<'a, str>>,
     incarnation: Option<u64>,
     seq: Option<u64>,
@@ -29,17 +30,17 @@ pub(super) struct Line<'a> {
     term_at: Option<u64>,
     digest: Option<u64>,
     state_hash: Option<u64>,
-    number: Numbers,
-    text: Texts<'a>,
-    list: Lists<'a>,
-    flag: Flags,
+    number: NumberFields,
+    text: StringFields<'a>,
+    list: ArrayFields<'a>,
+    flag: BoolFields,
     /// The first type error in a known field. It is ignored if the event kind is unknown.
-    wrong: Option<Refusal>,
+    type_error: Option<LineScanError>,
 }
 
 /// The numeric fields that only some event kinds have.
 #[derive(Default)]
-struct Numbers {
+struct NumberFields {
     from: Option<u64>,
     upto: Option<u64>,
     to: Option<u64>,
@@ -57,7 +58,7 @@ struct Numbers {
 
 /// The string fields that only some event kinds have.
 #[derive(Default)]
-struct Texts<'a> {
+struct StringFields<'a> {
     member: Option<Cow<'a, str>>,
     vote: Option<Cow<'a, str>>,
     role: Option<Cow<'a, str>>,
@@ -76,7 +77,7 @@ struct Texts<'a> {
 
 /// The array fields that only some event kinds have, as unparsed JSON.
 #[derive(Default)]
-struct Lists<'a> {
+struct ArrayFields<'a> {
     base: Option<&'a str>,
     last: Option<&'a str>,
     voters: Option<&'a str>,
@@ -85,104 +86,104 @@ struct Lists<'a> {
 
 /// The boolean fields that only some event kinds have.
 #[derive(Default)]
-struct Flags {
+struct BoolFields {
     replayed: bool,
     sessions: bool,
     effect: Option<bool>,
     ok: Option<bool>,
 }
 
-impl<'a> Line<'a> {
-    pub(super) fn read(line: &'a [u8]) -> Result<Line<'a>, Refusal> {
-        let mut fields = Fields::of(line)?;
-        let mut read = Line::default();
-        while let Some((name, value)) = fields.next()? {
-            if let Err(refusal) = read.take(&name, value) {
-                read.wrong.get_or_insert(refusal);
+impl<'a> RaftTraceLine<'a> {
+    pub(super) fn parse(line: &'a [u8]) -> Result<RaftTraceLine<'a>, LineScanError> {
+        let mut fields = FieldScanner::new(line)?;
+        let mut parsed = RaftTraceLine::default();
+        while let Some((name, value)) = fields.next_field()? {
+            if let Err(error) = parsed.set_field(&name, value) {
+                parsed.type_error.get_or_insert(error);
             }
         }
-        Ok(read)
+        Ok(parsed)
     }
 
-    fn take(&mut self, name: &str, value: Value<'a>) -> Result<(), Refusal> {
+    fn set_field(&mut self, name: &str, value: ScannedValue<'a>) -> Result<(), LineScanError> {
         match name {
-            "node" => self.node = text(value)?,
-            "incarnation" => self.incarnation = number(value)?,
-            "seq" => self.seq = number(value)?,
-            "mono_ns" => self.mono_ns = number(value)?,
-            "lamport" => self.lamport = number(value)?,
-            "kind" => self.kind = text(value)?,
-            "index" => self.index = number(value)?,
-            "term" => self.term = number(value)?,
-            "term_at" => self.term_at = number(value)?,
-            "digest" => self.digest = hash_of(value)?,
-            "state_hash" => self.state_hash = hash_of(value)?,
+            "node" => self.node = expect_string(value)?,
+            "incarnation" => self.incarnation = expect_u64(value)?,
+            "seq" => self.seq = expect_u64(value)?,
+            "mono_ns" => self.mono_ns = expect_u64(value)?,
+            "lamport" => self.lamport = expect_u64(value)?,
+            "kind" => self.kind = expect_string(value)?,
+            "index" => self.index = expect_u64(value)?,
+            "term" => self.term = expect_u64(value)?,
+            "term_at" => self.term_at = expect_u64(value)?,
+            "digest" => self.digest = expect_hash(value)?,
+            "state_hash" => self.state_hash = expect_hash(value)?,
             // These are the only fields that are a number in one event kind and a string in
             // another.
-            "to" | "from" => self.take_end(name, value)?,
-            "upto" => self.number.upto = number(value)?,
-            "commit" => self.number.commit = number(value)?,
-            "applied" => self.number.applied = number(value)?,
-            "begun_ns" => self.number.begun_ns = number(value)?,
-            "sequence" => self.number.sequence = number(value)?,
-            "session" => self.number.session = number(value)?,
-            "messages" => self.number.messages = number(value)?,
-            "appends" => self.number.appends = number(value)?,
-            "election_ms" => self.number.election_ms = number(value)?,
-            "heartbeat_ms" => self.number.heartbeat_ms = number(value)?,
-            "mono_offset_ns" => self.number.mono_offset_ns = Some(signed(value)?),
-            "member" => self.text.member = text(value)?,
-            "vote" => self.text.vote = text(value)?,
-            "role" => self.text.role = text(value)?,
-            "entry" => self.text.entry = text(value)?,
-            "by" => self.text.by = text(value)?,
-            "client" => self.text.client = text(value)?,
-            "stage" => self.text.stage = text(value)?,
-            "outcome" => self.text.outcome = text(value)?,
-            "f" => self.text.f = text(value)?,
-            "basis" => self.text.basis = text(value)?,
-            "id" => self.text.id = text(value)?,
-            "m" => self.text.m = text(value)?,
-            "base" => self.list.base = list(value)?,
-            "last" => self.list.last = list(value)?,
-            "voters" => self.list.voters = list(value)?,
-            "voters_old" => self.list.voters_old = list(value)?,
-            "replayed" => self.flag.replayed = flag(value)?.unwrap_or(false),
-            "sessions" => self.flag.sessions = flag(value)?.unwrap_or(false),
-            "effect" => self.flag.effect = flag(value)?,
-            "ok" => self.flag.ok = flag(value)?,
+            "to" | "from" => self.set_to_or_from(name, value)?,
+            "upto" => self.number.upto = expect_u64(value)?,
+            "commit" => self.number.commit = expect_u64(value)?,
+            "applied" => self.number.applied = expect_u64(value)?,
+            "begun_ns" => self.number.begun_ns = expect_u64(value)?,
+            "sequence" => self.number.sequence = expect_u64(value)?,
+            "session" => self.number.session = expect_u64(value)?,
+            "messages" => self.number.messages = expect_u64(value)?,
+            "appends" => self.number.appends = expect_u64(value)?,
+            "election_ms" => self.number.election_ms = expect_u64(value)?,
+            "heartbeat_ms" => self.number.heartbeat_ms = expect_u64(value)?,
+            "mono_offset_ns" => self.number.mono_offset_ns = Some(expect_clock_offset(value)?),
+            "member" => self.text.member = expect_string(value)?,
+            "vote" => self.text.vote = expect_string(value)?,
+            "role" => self.text.role = expect_string(value)?,
+            "entry" => self.text.entry = expect_string(value)?,
+            "by" => self.text.by = expect_string(value)?,
+            "client" => self.text.client = expect_string(value)?,
+            "stage" => self.text.stage = expect_string(value)?,
+            "outcome" => self.text.outcome = expect_string(value)?,
+            "f" => self.text.f = expect_string(value)?,
+            "basis" => self.text.basis = expect_string(value)?,
+            "id" => self.text.id = expect_string(value)?,
+            "m" => self.text.m = expect_string(value)?,
+            "base" => self.list.base = expect_array(value)?,
+            "last" => self.list.last = expect_array(value)?,
+            "voters" => self.list.voters = expect_array(value)?,
+            "voters_old" => self.list.voters_old = expect_array(value)?,
+            "replayed" => self.flag.replayed = expect_bool(value)?.unwrap_or(false),
+            "sessions" => self.flag.sessions = expect_bool(value)?.unwrap_or(false),
+            "effect" => self.flag.effect = expect_bool(value)?,
+            "ok" => self.flag.ok = expect_bool(value)?,
             _ => {}
         }
         Ok(())
     }
 
-    fn take_end(&mut self, name: &str, value: Value<'a>) -> Result<(), Refusal> {
-        let is_text = matches!(value, Value::Text(_));
+    fn set_to_or_from(&mut self, name: &str, value: ScannedValue<'a>) -> Result<(), LineScanError> {
+        let is_text = matches!(value, ScannedValue::Text(_));
         match (name, is_text) {
-            ("to", true) => self.text.to = text(value)?,
-            ("to", false) => self.number.to = number(value)?,
-            (_, true) => self.text.from = text(value)?,
-            (_, false) => self.number.from = number(value)?,
+            ("to", true) => self.text.to = expect_string(value)?,
+            ("to", false) => self.number.to = expect_u64(value)?,
+            (_, true) => self.text.from = expect_string(value)?,
+            (_, false) => self.number.from = expect_u64(value)?,
         }
         Ok(())
     }
 
     /// Returns the name of the node that wrote the line.
-    pub(super) fn node(&self) -> Result<&str, Refusal> {
+    pub(super) fn node(&self) -> Result<&str, LineScanError> {
         self.node.as_deref().ok_or("the field `node` is missing")
     }
 
-    pub(super) fn incarnation(&self) -> Result<u64, Refusal> {
+    pub(super) fn incarnation(&self) -> Result<u64, LineScanError> {
         self.incarnation.ok_or("the field `incarnation` is missing")
     }
 
     /// Returns the event's 0-based sequence number within its incarnation.
-    pub(super) fn seq(&self) -> Result<u64, Refusal> {
+    pub(super) fn seq(&self) -> Result<u64, LineScanError> {
         self.seq.ok_or("the field `seq` is missing")
     }
 
     /// Returns the reading of the node's monotonic clock, which includes its offset.
-    pub(super) fn mono_ns(&self) -> Result<u64, Refusal> {
+    pub(super) fn mono_ns(&self) -> Result<u64, LineScanError> {
         self.mono_ns.ok_or("the field `mono_ns` is missing")
     }
 
@@ -191,53 +192,60 @@ impl<'a> Line<'a> {
         self.number.mono_offset_ns.unwrap_or(0)
     }
 
-    pub(super) fn lamport(&self) -> Result<u64, Refusal> {
+    pub(super) fn lamport(&self) -> Result<u64, LineScanError> {
         self.lamport.ok_or("the field `lamport` is missing")
     }
 
-    pub(super) fn kind(&self) -> Result<&str, Refusal> {
+    pub(super) fn kind(&self) -> Result<&str, LineScanError> {
         self.kind.as_deref().ok_or("the field `kind` is missing")
     }
 
     /// Returns the event's payload, or `None` for an unknown kind. `mono_offset_ns` is the current
     /// incarnation's clock offset.
-    pub(super) fn what(
+    pub(super) fn to_event(
         &self,
-        names: &mut Names,
+        names: &mut RaftNameInterner,
         mono_offset_ns: i64,
-    ) -> Result<Option<What>, Refusal> {
-        let what = self.known_what(names, mono_offset_ns);
-        match (self.wrong, &what) {
-            (None, _) | (_, Ok(None)) => what,
+    ) -> Result<Option<RaftEventKind>, LineScanError> {
+        let event = self.build_event(names, mono_offset_ns);
+        match (self.type_error, &event) {
+            (None, _) | (_, Ok(None)) => event,
             // Report the type error rather than the missing field that it causes.
-            (Some(refusal), _) => Err(refusal),
+            (Some(error), _) => Err(error),
         }
     }
 
-    fn known_what(&self, names: &mut Names, mono_offset_ns: i64) -> Result<Option<What>, Refusal> {
+    fn build_event(
+        &self,
+        names: &mut RaftNameInterner,
+        mono_offset_ns: i64,
+    ) -> Result<Option<RaftEventKind>, LineScanError> {
         Ok(Some(match self.kind()? {
-            START => What::Start(Box::new(self.start(names)?)),
-            "hard" => What::Hard { term: self.term()?, vote: self.vote(names) },
+            START_KIND => RaftEventKind::Start(Box::new(self.start_event(names)?)),
+            "hard" => RaftEventKind::Hard { term: self.term()?, vote: self.vote(names) },
             "role" => {
-                match Role::of_word(self.text.role.as_deref().ok_or("the field `role` is missing")?)
-                {
+                match TraceRole::from_name(
+                    self.text.role.as_deref().ok_or("the field `role` is missing")?,
+                ) {
                     None => return Ok(None),
-                    Some(role) => What::Role {
+                    Some(role) => RaftEventKind::Role {
                         role,
                         term: self.term()?,
-                        last: self
-                            .pair(self.list.last, "the field `last` is not a pair of numbers")?,
+                        last: self.required_pair(
+                            self.list.last,
+                            "the field `last` is not a pair of numbers",
+                        )?,
                     },
                 }
             }
-            "append" => What::Append {
+            "append" => RaftEventKind::Append {
                 index: self.index()?,
                 term: self.term()?,
                 digest: self.digest()?,
                 is_config: self.text.entry.as_deref() == Some("config"),
                 replayed: self.flag.replayed,
             },
-            "truncate" => What::Truncate {
+            "truncate" => RaftEventKind::Truncate {
                 from: self
                     .number
                     .from
@@ -245,18 +253,20 @@ impl<'a> Line<'a> {
                     .ok_or("the field `from` is not a valid log index")?,
                 term: self.term()?,
             },
-            "fsync" => What::Fsync {
+            "fsync" => RaftEventKind::Fsync {
                 upto: self.number.upto.ok_or("the field `upto` is missing")?,
                 term_at: self.term_at()?,
                 replayed: self.flag.replayed,
             },
-            "commit" => What::Commit {
+            "commit" => RaftEventKind::Commit {
                 to: self.number.to.ok_or("the field `to` is missing")?,
                 term_at: self.term_at()?,
-                by: By::of_word(self.text.by.as_deref().ok_or("the field `by` is missing")?),
+                by: CommitSource::from_name(
+                    self.text.by.as_deref().ok_or("the field `by` is missing")?,
+                ),
                 term: self.term()?,
             },
-            "apply" => What::Apply(Apply {
+            "apply" => RaftEventKind::Apply(ApplyEvent {
                 index: self.index()?,
                 term_at: self.term_at()?,
                 digest: self.digest()?,
@@ -264,28 +274,28 @@ impl<'a> Line<'a> {
                 command: self.command(names),
                 effect: self.flag.effect.unwrap_or(false),
             }),
-            "snap_take" => What::SnapTake {
+            "snap_take" => RaftEventKind::SnapTake {
                 index: self.index()?,
                 term_at: self.term_at()?,
                 state_hash: self.state_hash()?,
             },
-            "snap_install" => What::SnapInstall {
+            "snap_install" => RaftEventKind::SnapInstall {
                 index: self.index()?,
                 term_at: self.term_at()?,
                 state_hash: self.state_hash()?,
             },
-            "config" => What::Config {
+            "config" => RaftEventKind::Config {
                 index: self.index.ok_or("the field `index` is missing")?,
-                stage: Stage::of_word(
+                stage: ConfigStage::from_name(
                     self.text.stage.as_deref().ok_or("the field `stage` is missing")?,
                 ),
                 config: Box::new(self.config(names)?),
             },
-            "ack" => match Outcome::of_word(
+            "ack" => match AckOutcome::from_name(
                 self.text.outcome.as_deref().ok_or("the field `outcome` is missing")?,
             ) {
                 None => return Ok(None),
-                Some(outcome) => What::Ack(Ack {
+                Some(outcome) => RaftEventKind::Ack(AckEvent {
                     index: self.index.unwrap_or(0),
                     term_at: self.term_at.unwrap_or(0),
                     digest: self.digest.unwrap_or(0),
@@ -294,10 +304,10 @@ impl<'a> Line<'a> {
                     always_takes_effect: matches!(self.text.f.as_deref(), Some("put" | "append")),
                 }),
             },
-            "read" => What::Read {
+            "read" => RaftEventKind::Read {
                 index: self.index.ok_or("the field `index` is missing")?,
                 applied: self.number.applied.ok_or("the field `applied` is missing")?,
-                basis: Basis::of_word(
+                basis: ReadBasis::from_name(
                     self.text.basis.as_deref().ok_or("the field `basis` is missing")?,
                 ),
                 begun_ns: host_time_ns(
@@ -306,24 +316,24 @@ impl<'a> Line<'a> {
                 ),
                 term: self.term()?,
             },
-            "send" => What::Send {
+            "send" => RaftEventKind::Send {
                 to: names.intern(self.text.to.as_deref().ok_or("the field `to` is missing")?),
-                stamp: self.id()?.stamp,
-                message: self.message()?,
+                stamp: self.message_id()?.stamp,
+                message: self.message_kind()?,
                 term: self.term()?,
                 ok: self.flag.ok,
             },
             "receive" => {
-                let id = self.id()?;
-                What::Receive {
+                let id = self.message_id()?;
+                RaftEventKind::Receive {
                     from: names.intern(id.member),
                     incarnation: id.incarnation,
                     stamp: id.stamp,
-                    message: self.message()?,
+                    message: self.message_kind()?,
                     term: self.term()?,
                 }
             }
-            "health" => What::Health {
+            "health" => RaftEventKind::Health {
                 commit: self.number.commit.unwrap_or(0),
                 messages: self.number.messages.ok_or("the field `messages` is missing")?,
                 appends: self.number.appends.ok_or("the field `appends` is missing")?,
@@ -332,15 +342,17 @@ impl<'a> Line<'a> {
         }))
     }
 
-    fn start(&self, names: &mut Names) -> Result<Start, Refusal> {
-        Ok(Start {
+    fn start_event(&self, names: &mut RaftNameInterner) -> Result<RaftStartEvent, LineScanError> {
+        Ok(RaftStartEvent {
             incarnation: self.incarnation()?,
             member: names
                 .intern(self.text.member.as_deref().ok_or("the field `member` is missing")?),
             term: self.term()?,
             vote: self.vote(names),
-            base: self.pair(self.list.base, "the field `base` is not a pair of numbers")?,
-            last: self.pair(self.list.last, "the field `last` is not a pair of numbers")?,
+            base: self
+                .required_pair(self.list.base, "the field `base` is not a pair of numbers")?,
+            last: self
+                .required_pair(self.list.last, "the field `last` is not a pair of numbers")?,
             commit: self.number.commit.ok_or("the field `commit` is missing")?,
             applied: self.number.applied.ok_or("the field `applied` is missing")?,
             state_hash: self.state_hash()?,
@@ -351,8 +363,8 @@ impl<'a> Line<'a> {
         })
     }
 
-    fn config(&self, names: &mut Names) -> Result<Config, Refusal> {
-        let mut members = |list: &str| -> Result<Vec<NameId>, Refusal> {
+    fn config(&self, names: &mut RaftNameInterner) -> Result<VoterConfig, LineScanError> {
+        let mut members = |list: &str| -> Result<Vec<NameId>, LineScanError> {
             let texts: Vec<Cow<'_, str>> = serde_json::from_str(list)
                 .map_err(|_| "a member list contains an invalid entry")?;
             let mut ids: Vec<NameId> = texts.iter().map(|text| names.intern(text)).collect();
@@ -360,107 +372,111 @@ impl<'a> Line<'a> {
             ids.dedup();
             Ok(ids)
         };
-        Ok(Config {
+        Ok(VoterConfig {
             voters: members(self.list.voters.ok_or("the field `voters` is missing")?)?,
             voters_old: self.list.voters_old.map(members).transpose()?,
         })
     }
 
-    fn command(&self, names: &mut Names) -> Option<Command> {
-        Some(Command {
+    fn command(&self, names: &mut RaftNameInterner) -> Option<TraceCommandId> {
+        Some(TraceCommandId {
             client: names.intern(self.text.client.as_deref()?),
             session: self.number.session,
             sequence: self.number.sequence?,
         })
     }
 
-    fn vote(&self, names: &mut Names) -> Option<NameId> {
+    fn vote(&self, names: &mut RaftNameInterner) -> Option<NameId> {
         self.text.vote.as_deref().map(|vote| names.intern(vote))
     }
 
-    fn index(&self) -> Result<u64, Refusal> {
+    fn index(&self) -> Result<u64, LineScanError> {
         self.index.filter(|index| *index > 0).ok_or("the field `index` is not a valid log index")
     }
 
-    fn term(&self) -> Result<Term, Refusal> {
+    fn term(&self) -> Result<TraceTerm, LineScanError> {
         self.term.ok_or("the field `term` is missing")
     }
 
-    fn term_at(&self) -> Result<Term, Refusal> {
+    fn term_at(&self) -> Result<TraceTerm, LineScanError> {
         self.term_at.ok_or("the field `term_at` is missing")
     }
 
-    fn digest(&self) -> Result<u64, Refusal> {
+    fn digest(&self) -> Result<u64, LineScanError> {
         self.digest.ok_or("the field `digest` is missing")
     }
 
-    fn state_hash(&self) -> Result<u64, Refusal> {
+    fn state_hash(&self) -> Result<u64, LineScanError> {
         self.state_hash.ok_or("the field `state_hash` is missing")
     }
 
-    fn pair(&self, list: Option<&str>, refusal: Refusal) -> Result<(u64, u64), Refusal> {
-        list.and_then(pair).ok_or(refusal)
+    fn required_pair(
+        &self,
+        list: Option<&str>,
+        error: LineScanError,
+    ) -> Result<(u64, u64), LineScanError> {
+        list.and_then(parse_pair).ok_or(error)
     }
 
-    fn message(&self) -> Result<Message, Refusal> {
-        Ok(Message::of_word(self.text.m.as_deref().ok_or("the field `m` is missing")?))
+    fn message_kind(&self) -> Result<TraceMessageKind, LineScanError> {
+        Ok(TraceMessageKind::from_name(self.text.m.as_deref().ok_or("the field `m` is missing")?))
     }
 
-    fn id(&self) -> Result<MessageId<'_>, Refusal> {
-        MessageId::read(self.text.id.as_deref().ok_or("the field `id` is missing")?)
+    fn message_id(&self) -> Result<MessageId<'_>, LineScanError> {
+        MessageId::parse(self.text.id.as_deref().ok_or("the field `id` is missing")?)
             .ok_or("the field `id` is not a valid message id")
     }
 }
 
-fn text(value: Value<'_>) -> Result<Option<Cow<'_, str>>, Refusal> {
+fn expect_string(value: ScannedValue<'_>) -> Result<Option<Cow<'_, str>>, LineScanError> {
     match value {
-        Value::Text(text) => Ok(Some(text)),
-        Value::Null => Ok(None),
+        ScannedValue::Text(text) => Ok(Some(text)),
+        ScannedValue::Null => Ok(None),
         _ => Err("expected a string"),
     }
 }
 
-fn number(value: Value<'_>) -> Result<Option<u64>, Refusal> {
+fn expect_u64(value: ScannedValue<'_>) -> Result<Option<u64>, LineScanError> {
     match value {
-        Value::Number(number) => Ok(Some(number)),
-        Value::Null => Ok(None),
+        ScannedValue::Number(number) => Ok(Some(number)),
+        ScannedValue::Null => Ok(None),
         _ => Err("expected an integer"),
     }
 }
 
-fn signed(value: Value<'_>) -> Result<i64, Refusal> {
+fn expect_clock_offset(value: ScannedValue<'_>) -> Result<i64, LineScanError> {
     let text = match value {
-        Value::Number(number) => {
+        ScannedValue::Number(number) => {
             return i64::try_from(number).map_err(|_| "the field `mono_offset_ns` is too large");
         }
-        Value::OtherNumber(text) => text,
+        ScannedValue::OtherNumber(text) => text,
         _ => return Err("the field `mono_offset_ns` is not a number"),
     };
     text.parse().map_err(|_| "the field `mono_offset_ns` is not an integer")
 }
 
-fn hash_of(value: Value<'_>) -> Result<Option<u64>, Refusal> {
+fn expect_hash(value: ScannedValue<'_>) -> Result<Option<u64>, LineScanError> {
     match value {
-        Value::Text(text) => {
-            hash(&text).map(Some).ok_or("expected a hash of 16 lowercase hex digits")
+        ScannedValue::Text(text) => {
+            parse_hash(&text).map(Some).ok_or("expected a hash of 16 lowercase hex digits")
         }
-        Value::Null => Ok(None),
+        ScannedValue::Null => Ok(None),
         _ => Err("expected a hash of 16 lowercase hex digits"),
     }
 }
 
-fn list(value: Value<'_>) -> Result<Option<&str>, Refusal> {
+fn expect_array(value: ScannedValue<'_>) -> Result<Option<&str>, LineScanError> {
     match value {
-        Value::Nested(text) => Ok(Some(text)),
-        Value::Null => Ok(None),
+        ScannedValue::Nested(text) => Ok(Some(text)),
+        ScannedValue::Null => Ok(None),
         _ => Err("expected a list"),
     }
 }
 
-fn flag(value: Value<'_>) -> Result<Option<bool>, Refusal> {
+fn expect_bool(value: ScannedValue<'_>) -> Result<Option<bool>, LineScanError> {
     match value {
-        Value::Bool(flag) => Ok(Some(flag)),
-        Value::Null => Ok(None),
+        ScannedValue::Bool(flag) => Ok(Some(flag)),
+        ScannedValue::Null => Ok(None),
         _ => Err("expected true or false"),
     }
 }

@@ -1,61 +1,75 @@
 //! Rules T4 (log matching) and T5 (leader append-only, and no removal of committed entries).
 
-use super::asked;
-use super::breach::{Breaches, Rule};
-use super::event::{Index, Role, Term};
-use super::rising;
-use super::scene::Scene;
-use super::slots::{Seen, Slots};
-use super::tell::entry;
+use super::context::RaftTraceContext;
+use super::describe::format_entry;
+use super::event::{TraceLogIndex, TraceRole, TraceTerm};
+use super::provenance;
+use super::slots::{LogSlots, ObservedEntry};
+use super::term_order;
+use super::violation::{RaftTraceRule, RaftViolations};
 
 /// Checks an append against other nodes' entries with the same index and term. Returns the new
 /// prefix hash, if known from this log or from another node's.
-pub(super) fn append(
-    scene: Scene<'_>,
-    index: Index,
-    term: Term,
+pub(super) fn check_append(
+    context: RaftTraceContext<'_>,
+    index: TraceLogIndex,
+    term: TraceTerm,
     digest: u64,
-    slots: &mut Slots,
-    breaches: &mut Breaches,
+    slots: &mut LogSlots,
+    violations: &mut RaftViolations,
 ) -> Option<u64> {
-    let log = &scene.me().log;
-    let hash = log.hash_with(term, digest);
+    let log = &context.node_state().log;
+    let hash = log.hash_after_append(term, digest);
     let (last, last_term) = log.last();
     if last.checked_add(1) != Some(index) {
-        breaches.add(Rule::LogMatching, || {
+        violations.add(RaftTraceRule::LogMatching, || {
             let message = format!(
                 "{} appended index {index} to a log that ends at index {last}",
-                scene.name()
+                context.node_name()
             );
             (
                 message,
-                vec![scene.sight.says(format!(
+                vec![context.event_ref.with_text(format!(
                     "appends {}, after {}",
-                    entry(index, term),
-                    entry(last, last_term)
+                    format_entry(index, term),
+                    format_entry(last, last_term)
                 ))],
             )
         });
     } else {
-        rising::append(scene, (index, term), breaches);
+        term_order::check_append(context, (index, term), violations);
     }
-    let slot = slots.at(index)?;
-    let Some(seen) = slot.seen(term).copied() else {
-        let (is_asked, sight) = (asked::may_begin(scene.me(), term), scene.sight);
-        slot.add_seen(Seen { term, digest, hash, is_asked, sight });
+    let slot = slots.get_or_insert(index)?;
+    let Some(seen) = slot.entry(term).copied() else {
+        let (is_from_leader, event_ref) =
+            (provenance::may_originate_entry(context.node_state(), term), context.event_ref);
+        slot.add_entry(ObservedEntry {
+            term,
+            digest,
+            hash,
+            may_be_from_client: is_from_leader,
+            event_ref,
+        });
         return hash;
     };
     match (hash, seen.hash) {
-        _ if seen.digest != digest => differ(
-            scene,
+        _ if seen.digest != digest => report_mismatch(
+            context,
             index,
             term,
             &seen,
             "the two entries contain different commands",
-            breaches,
+            violations,
         ),
         (Some(hash), Some(other)) if hash != other => {
-            differ(scene, index, term, &seen, "their logs differ before that entry", breaches);
+            report_mismatch(
+                context,
+                index,
+                term,
+                &seen,
+                "their logs differ before that entry",
+                violations,
+            );
         }
         (Some(hash), None) => slot.set_hash(term, hash),
         // Assume log matching and adopt the known hash. This node's compacted prefix is not
@@ -66,77 +80,84 @@ pub(super) fn append(
     hash
 }
 
-fn differ(
-    scene: Scene<'_>,
-    index: Index,
-    term: Term,
-    seen: &Seen,
-    how: &str,
-    breaches: &mut Breaches,
+fn report_mismatch(
+    context: RaftTraceContext<'_>,
+    index: TraceLogIndex,
+    term: TraceTerm,
+    seen: &ObservedEntry,
+    difference: &str,
+    violations: &mut RaftViolations,
 ) {
-    breaches.add(Rule::LogMatching, || {
-        let other = &scene.nodes[usize::from(seen.sight.node)].name;
-        let place = entry(index, term);
-        let message = format!("{other} and {} both have {place}, but {how}", scene.name());
-        let says = format!("appends {place}");
-        (message, vec![seen.sight.says(says.clone()), scene.sight.says(says)])
+    violations.add(RaftTraceRule::LogMatching, || {
+        let other = &context.nodes[usize::from(seen.event_ref.node)].name;
+        let entry_text = format_entry(index, term);
+        let message =
+            format!("{other} and {} both have {entry_text}, but {difference}", context.node_name());
+        let text = format!("appends {entry_text}");
+        (message, vec![seen.event_ref.with_text(text.clone()), context.event_ref.with_text(text)])
     });
 }
 
 /// Checks that the last entry that a node reports agrees with its traced appends and truncations.
-pub(super) fn ends(scene: Scene<'_>, last: (Index, Term), breaches: &mut Breaches) {
-    let known = scene.me().log.last();
-    if last != known && !rising::ends(scene, last, breaches) {
-        breaches.add(Rule::LogMatching, || {
-            let (said, known) = (entry(last.0, last.1), entry(known.0, known.1));
+pub(super) fn check_last_entry(
+    context: RaftTraceContext<'_>,
+    last: (TraceLogIndex, TraceTerm),
+    violations: &mut RaftViolations,
+) {
+    let known = context.node_state().log.last();
+    if last != known && !term_order::check_last_entry(context, last, violations) {
+        violations.add(RaftTraceRule::LogMatching, || {
+            let (reported, known) = (format_entry(last.0, last.1), format_entry(known.0, known.1));
             let message = format!(
-                "{} reports that its log ends with {said}, but according to its appends and \
+                "{} reports that its log ends with {reported}, but according to its appends and \
                  truncations the log ends with {known}",
-                scene.name()
+                context.node_name()
             );
-            (message, vec![scene.sight.says(format!("log ends with {said}"))])
+            (message, vec![context.event_ref.with_text(format!("log ends with {reported}"))])
         });
     }
 }
 
 /// Checks that a truncation is within the log, is not by a leader and removes no committed entry.
-pub(super) fn truncate(
-    scene: Scene<'_>,
-    from: Index,
-    term: Term,
-    slots: &Slots,
-    breaches: &mut Breaches,
+pub(super) fn check_truncate(
+    context: RaftTraceContext<'_>,
+    from: TraceLogIndex,
+    term: TraceTerm,
+    slots: &LogSlots,
+    violations: &mut RaftViolations,
 ) {
-    let me = scene.me();
-    let now = || scene.sight.says(format!("truncates its log from index {from}, in term {term}"));
-    let last = me.log.last_index();
+    let state = context.node_state();
+    let now = || {
+        context.event_ref.with_text(format!("truncates its log from index {from}, in term {term}"))
+    };
+    let last = state.log.last_index();
     if from > last {
-        breaches.add(Rule::LogMatching, || {
+        violations.add(RaftTraceRule::LogMatching, || {
             let message = format!(
                 "{} truncated its log from index {from}, but according to its earlier appends and \
                  truncations the log ends at index {last}",
-                scene.name()
+                context.node_name()
             );
             (message, vec![now()])
         });
     }
-    if me.role == Role::Leader {
-        breaches.add(Rule::AppendOnly, || {
+    if state.role == TraceRole::Leader {
+        violations.add(RaftTraceRule::AppendOnly, || {
             let message = format!(
                 "{} truncated its log from index {from} while it was the leader of term {term}",
-                scene.name()
+                context.node_name()
             );
-            let elected = me.role_at.map(|sight| sight.says("becomes leader"));
+            let elected = state.role_at.map(|event_ref| event_ref.with_text("becomes leader"));
             (message, elected.into_iter().chain([now()]).collect())
         });
     }
-    if from <= me.commit {
-        breaches.add(Rule::AppendOnly, || {
+    if from <= state.commit {
+        violations.add(RaftTraceRule::AppendOnly, || {
             let message = format!(
                 "{} truncated its log from index {from}, although it knew that entries up to \
                  index {} were committed",
-                scene.name(),
-                me.commit
+                context.node_name(),
+                state.commit
             );
             (message, vec![now()])
         });
@@ -146,12 +167,13 @@ pub(super) fn truncate(
     if let Some(committed) = committed
         // An entry committed in a higher term may have been uncommitted when it was removed.
         && committed.counted_in.is_some_and(|counted_in| counted_in <= term)
-        && me.log.term_at(from) == Some(committed.term_at)
+        && state.log.term_at(from) == Some(committed.term_at)
     {
-        breaches.add(Rule::AppendOnly, || {
-            let place = entry(from, committed.term_at);
-            let message = format!("{} removed {place}, which was committed", scene.name());
-            (message, vec![committed.sight.says(format!("commits {place}")), now()])
+        violations.add(RaftTraceRule::AppendOnly, || {
+            let entry_text = format_entry(from, committed.term_at);
+            let message =
+                format!("{} removed {entry_text}, which was committed", context.node_name());
+            (message, vec![committed.event_ref.with_text(format!("commits {entry_text}")), now()])
         });
     }
 }

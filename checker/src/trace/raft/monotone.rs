@@ -1,45 +1,68 @@
 //! Rule T3: a node's term, commit index and applied index never decrease. The two indexes may reset
 //! on a restart.
 
-use super::breach::{Breaches, Rule};
-use super::event::{Index, Role, Start, Term};
-use super::scene::Scene;
+use super::context::RaftTraceContext;
+use super::event::{RaftStartEvent, TraceLogIndex, TraceRole, TraceTerm};
+use super::violation::{RaftTraceRule, RaftViolations};
 
 /// Checks that a newly persisted term is not below the previous one.
-pub(super) fn hard(scene: Scene<'_>, term: Term, breaches: &mut Breaches) {
-    let before = scene.me().hard.0;
+pub(super) fn check_hard_state(
+    context: RaftTraceContext<'_>,
+    term: TraceTerm,
+    violations: &mut RaftViolations,
+) {
+    let before = context.node_state().hard.0;
     if term < before {
-        went_back(scene, before, term, "is durable", breaches);
+        report_term_regression(context, before, term, "is durable", violations);
     }
 }
 
 /// Checks that a restarted node recovered at least the term that it had persisted.
-pub(super) fn start(scene: Scene<'_>, start: &Start, breaches: &mut Breaches) {
-    let me = scene.me();
-    if me.member() == Some(start.member) && start.term < me.hard.0 {
-        went_back(scene, me.hard.0, start.term, "is read from disk", breaches);
+pub(super) fn check_start(
+    context: RaftTraceContext<'_>,
+    start: &RaftStartEvent,
+    violations: &mut RaftViolations,
+) {
+    let state = context.node_state();
+    if state.member() == Some(start.member) && start.term < state.hard.0 {
+        report_term_regression(context, state.hard.0, start.term, "is read from disk", violations);
     }
 }
 
-fn went_back(scene: Scene<'_>, before: Term, term: Term, how: &str, breaches: &mut Breaches) {
-    breaches.add(Rule::Monotone, || {
-        let message = format!("{} regressed from term {before} to term {term}", scene.name());
-        let held = scene.me().hard_at.map(|sight| sight.says(format!("term {before} is durable")));
-        let now = scene.sight.says(format!("term {term} {how}"));
+fn report_term_regression(
+    context: RaftTraceContext<'_>,
+    before: TraceTerm,
+    term: TraceTerm,
+    action: &str,
+    violations: &mut RaftViolations,
+) {
+    violations.add(RaftTraceRule::Monotone, || {
+        let message =
+            format!("{} regressed from term {before} to term {term}", context.node_name());
+        let held = context
+            .node_state()
+            .hard_at
+            .map(|event_ref| event_ref.with_text(format!("term {before} is durable")));
+        let now = context.event_ref.with_text(format!("term {term} {action}"));
         (message, held.into_iter().chain([now]).collect())
     });
 }
 
 /// Checks that a role change is not in a term below the persisted one, and that a leader has
 /// persisted its term.
-pub(super) fn role(scene: Scene<'_>, role: Role, term: Term, breaches: &mut Breaches) {
-    let durable = scene.me().hard.0;
-    let is_early = role == Role::Leader && term > durable;
+pub(super) fn check_role_change(
+    context: RaftTraceContext<'_>,
+    role: TraceRole,
+    term: TraceTerm,
+    violations: &mut RaftViolations,
+) {
+    let durable = context.node_state().hard.0;
+    let is_early = role == TraceRole::Leader && term > durable;
     if term >= durable && !is_early {
         return;
     }
-    breaches.add(Rule::Monotone, || {
-        let name = scene.name();
+    violations.add(RaftTraceRule::Monotone, || {
+        let name = context.node_name();
         let message = if is_early {
             format!("{name} is the leader of term {term}, but has persisted only term {durable}")
         } else {
@@ -48,39 +71,56 @@ pub(super) fn role(scene: Scene<'_>, role: Role, term: Term, breaches: &mut Brea
                  higher term {durable}"
             )
         };
-        let held = scene.me().hard_at.map(|sight| sight.says(format!("term {durable} is durable")));
-        let now = scene.sight.says(format!("changes role in term {term}"));
+        let held = context
+            .node_state()
+            .hard_at
+            .map(|event_ref| event_ref.with_text(format!("term {durable} is durable")));
+        let now = context.event_ref.with_text(format!("changes role in term {term}"));
         (message, held.into_iter().chain([now]).collect())
     });
 }
 
 /// Checks that the commit index does not decrease.
-pub(super) fn commit(scene: Scene<'_>, to: Index, breaches: &mut Breaches) {
-    let before = scene.me().commit;
+pub(super) fn check_commit(
+    context: RaftTraceContext<'_>,
+    to: TraceLogIndex,
+    violations: &mut RaftViolations,
+) {
+    let before = context.node_state().commit;
     if to < before {
-        breaches.add(Rule::Monotone, || {
-            let message =
-                format!("the commit index of {} decreased from {before} to {to}", scene.name());
+        violations.add(RaftTraceRule::Monotone, || {
+            let message = format!(
+                "the commit index of {} decreased from {before} to {to}",
+                context.node_name()
+            );
             (
                 message,
-                vec![scene.sight.says(format!("commit index goes back to {to} from {before}"))],
+                vec![
+                    context
+                        .event_ref
+                        .with_text(format!("commit index goes back to {to} from {before}")),
+                ],
             )
         });
     }
 }
 
 /// Checks that entries are applied in index order without gaps.
-pub(super) fn apply(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
-    let before = scene.me().applied;
+pub(super) fn check_apply(
+    context: RaftTraceContext<'_>,
+    index: TraceLogIndex,
+    violations: &mut RaftViolations,
+) {
+    let before = context.node_state().applied;
     if before.checked_add(1) != Some(index) {
-        breaches.add(Rule::Monotone, || {
+        violations.add(RaftTraceRule::Monotone, || {
             let message = format!(
                 "{} applied entries out of sequence: index {index} after index {before}",
-                scene.name()
+                context.node_name()
             );
             (
                 message,
-                vec![scene.sight.says(format!(
+                vec![context.event_ref.with_text(format!(
                     "applies index {index}; the previous applied index was {before}"
                 ))],
             )
@@ -89,18 +129,22 @@ pub(super) fn apply(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
 }
 
 /// Checks that an installed snapshot is not older than the applied state.
-pub(super) fn install(scene: Scene<'_>, index: Index, breaches: &mut Breaches) {
-    let before = scene.me().applied;
+pub(super) fn check_snapshot_install(
+    context: RaftTraceContext<'_>,
+    index: TraceLogIndex,
+    violations: &mut RaftViolations,
+) {
+    let before = context.node_state().applied;
     if index < before {
-        breaches.add(Rule::Monotone, || {
+        violations.add(RaftTraceRule::Monotone, || {
             let message = format!(
                 "the applied index of {} decreased from {before} to {index} when it installed a \
                  snapshot",
-                scene.name()
+                context.node_name()
             );
             (
                 message,
-                vec![scene.sight.says(format!(
+                vec![context.event_ref.with_text(format!(
                     "installs a snapshot at index {index}; the previous applied index was \
                          {before}"
                 ))],

@@ -8,16 +8,16 @@ pub struct NameId(u32);
 
 /// String interner for the names in a set of Raft traces.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Names(names::Names);
+pub(super) struct RaftNameInterner(names::NameTable);
 
-impl Names {
+impl RaftNameInterner {
     /// Returns the id of `text`, allocating one on first use.
     pub(super) fn intern(&mut self, text: &str) -> NameId {
         let index = self.0.intern(text);
         NameId(u32::try_from(index).expect("a trace holds fewer names than 2^32 bytes"))
     }
 
-    pub(super) fn get(&self, id: NameId) -> &str {
+    pub(super) fn resolve(&self, id: NameId) -> &str {
         self.0.get(id.0 as usize).expect("the id comes from this table")
     }
 }

@@ -3,137 +3,142 @@
 
 use std::collections::VecDeque;
 
-use super::breach::{Breach, Fact, Node, Sight};
-use super::event::{Event, What};
-use super::names::Names;
-use super::node::NodeState;
-use super::tell;
+use super::describe;
+use super::event::{RaftEventKind, RaftTraceEvent};
+use super::names::RaftNameInterner;
+use super::node::TracedNode;
+use super::violation::{EventEvidence, RaftEventRef, RaftViolation, TraceNodeIndex};
 use crate::sorting::LightSort as _;
-use crate::trace::neighbourhood::{Lane, NeighbourEvent, NeighbourMessage, Neighbourhood};
+use crate::trace::neighbourhood::{NeighbourEvent, NeighbourMessage, Neighbourhood, NodeLane};
 
 /// Number of events per node that are shown before a violation.
-const BEFORE: usize = 24;
+const EVENTS_BEFORE: usize = 24;
 
 /// Number of events per node that are shown after a violation.
-const AFTER: usize = 6;
+const EVENTS_AFTER: usize = 6;
 
 /// A ring buffer of each node's most recent events.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Recent {
-    nodes: Vec<VecDeque<Event>>,
+pub(super) struct RecentEvents {
+    nodes: Vec<VecDeque<RaftTraceEvent>>,
 }
 
 /// The events captured before and after one violation.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Around {
-    events: Vec<(Node, Event)>,
+pub(super) struct NearbyEvents {
+    events: Vec<(TraceNodeIndex, RaftTraceEvent)>,
     /// Number of later events still to capture for each node.
-    wanted: Vec<usize>,
+    n_remaining: Vec<usize>,
 }
 
-impl Recent {
-    pub(super) fn of(n_nodes: usize) -> Recent {
-        Recent { nodes: vec![VecDeque::with_capacity(BEFORE + 1); n_nodes] }
+impl RecentEvents {
+    pub(super) fn new(n_nodes: usize) -> RecentEvents {
+        RecentEvents { nodes: vec![VecDeque::with_capacity(EVENTS_BEFORE + 1); n_nodes] }
     }
 
     /// Appends an event, evicting the node's oldest if the buffer is full.
-    pub(super) fn add(&mut self, node: Node, event: &Event) {
+    pub(super) fn push(&mut self, node: TraceNodeIndex, event: &RaftTraceEvent) {
         let events = &mut self.nodes[node];
-        if events.len() == BEFORE {
+        if events.len() == EVENTS_BEFORE {
             events.pop_front();
         }
         events.push_back(event.clone());
     }
 
     /// Starts a capture with a copy of the buffered events.
-    pub(super) fn around(&self) -> Around {
+    pub(super) fn start_capture(&self) -> NearbyEvents {
         let events = self.nodes.iter().enumerate();
-        Around {
+        NearbyEvents {
             events: events
                 .flat_map(|(node, events)| events.iter().map(move |event| (node, event.clone())))
                 .collect(),
-            wanted: vec![AFTER; self.nodes.len()],
+            n_remaining: vec![EVENTS_AFTER; self.nodes.len()],
         }
     }
 }
 
-impl Around {
+impl NearbyEvents {
     /// Captures a later event if its node's quota is not used up. Returns whether any quota
     /// remains.
-    pub(super) fn follow(&mut self, node: Node, event: &Event) -> bool {
-        if let Some(wanted) = self.wanted.get_mut(node).filter(|wanted| **wanted > 0) {
-            *wanted -= 1;
+    pub(super) fn capture(&mut self, node: TraceNodeIndex, event: &RaftTraceEvent) -> bool {
+        if let Some(remaining) = self.n_remaining.get_mut(node).filter(|remaining| **remaining > 0)
+        {
+            *remaining -= 1;
             self.events.push((node, event.clone()));
         }
-        self.wanted.iter().any(|wanted| *wanted > 0)
+        self.n_remaining.iter().any(|remaining| *remaining > 0)
     }
 }
 
 /// Builds the diagram data from the events captured around `violation`.
-pub(super) fn neighbourhood(
-    breach: &Breach,
-    nodes: &[NodeState],
-    names: &Names,
+pub(super) fn build_neighbourhood(
+    violation: &RaftViolation,
+    nodes: &[TracedNode],
+    names: &RaftNameInterner,
     origin_ns: u64,
 ) -> Neighbourhood {
-    let mut picked: Vec<&(Node, Event)> = breach.around.events.iter().collect();
-    picked.light_sort_by_key(|(node, event)| (event.lamport, *node, event.line));
-    let events = picked
+    let mut events_sorted: Vec<&(TraceNodeIndex, RaftTraceEvent)> =
+        violation.nearby_events.events.iter().collect();
+    events_sorted.light_sort_by_key(|(node, event)| (event.lamport, *node, event.line));
+    let events = events_sorted
         .iter()
         .map(|(node, event)| NeighbourEvent {
             lane: *node,
             line: u64::from(event.line),
-            time_ns: on_axis(event.mono_ns, origin_ns),
+            time_ns: history_time_ns(event.mono_ns, origin_ns),
             lamport: event.lamport,
-            kind: tell::kind(&event.what).to_owned(),
-            label: tell::label(&event.what, names),
-            text: tell::what(&event.what, names),
-            breaks: breach.facts.iter().any(|fact| is_at(fact, *node, event)),
+            kind: describe::kind_name(&event.kind).to_owned(),
+            label: describe::event_label(&event.kind, names),
+            text: describe::describe_event(&event.kind, names),
+            breaks: violation.evidence.iter().any(|evidence| cites_event(evidence, *node, event)),
         })
         .collect();
     Neighbourhood {
-        lanes: nodes.iter().map(|node| lane(node, names)).collect(),
+        lanes: nodes.iter().map(|node| node_lane(node, names)).collect(),
         events,
-        messages: messages(&picked, nodes),
+        messages: match_sends_and_receives(&events_sorted, nodes),
     }
 }
 
-fn is_at(fact: &Fact, node: Node, event: &Event) -> bool {
-    let Sight { node: at, line, .. } = fact.sight;
+fn cites_event(evidence: &EventEvidence, node: TraceNodeIndex, event: &RaftTraceEvent) -> bool {
+    let RaftEventRef { node: at, line, .. } = evidence.event_ref;
     (usize::from(at), line) == (node, event.line)
 }
 
-fn lane(node: &NodeState, names: &Names) -> Lane {
+fn node_lane(node: &TracedNode, names: &RaftNameInterner) -> NodeLane {
     let member =
-        node.member().map(|member| names.get(member)).filter(|member| *member != node.name);
-    Lane { node: node.name.clone(), member: member.map(str::to_owned) }
+        node.member().map(|member| names.resolve(member)).filter(|member| *member != node.name);
+    NodeLane { node: node.name.clone(), member: member.map(str::to_owned) }
 }
 
-fn on_axis(mono_ns: u64, origin_ns: u64) -> i64 {
+fn history_time_ns(mono_ns: u64, origin_ns: u64) -> i64 {
     let time_ns = i128::from(mono_ns) - i128::from(origin_ns);
     i64::try_from(time_ns).unwrap_or(if time_ns < 0 { i64::MIN } else { i64::MAX })
 }
 
-fn messages(picked: &[&(Node, Event)], nodes: &[NodeState]) -> Vec<NeighbourMessage> {
+fn match_sends_and_receives(
+    events_sorted: &[&(TraceNodeIndex, RaftTraceEvent)],
+    nodes: &[TracedNode],
+) -> Vec<NeighbourMessage> {
     let lane_of = |member| nodes.iter().position(|node| node.member() == Some(member));
     let mut messages: Vec<(u64, NeighbourMessage)> = Vec::new();
-    for (place, (node, event)) in picked.iter().enumerate() {
-        if let What::Send { to, stamp, message, term, .. } = &event.what {
+    for (index, (node, event)) in events_sorted.iter().enumerate() {
+        if let RaftEventKind::Send { to, stamp, message, term, .. } = &event.kind {
             messages.push((
                 *stamp,
                 NeighbourMessage {
                     from: Some(*node),
                     to: lane_of(*to),
-                    sent: Some(place),
+                    sent: Some(index),
                     received: None,
-                    kind: message.word().to_owned(),
+                    kind: message.display_name().to_owned(),
                     term: *term,
                 },
             ));
         }
     }
-    for (place, (node, event)) in picked.iter().enumerate() {
-        let What::Receive { from, stamp, message, term, .. } = &event.what else {
+    for (index, (node, event)) in events_sorted.iter().enumerate() {
+        let RaftEventKind::Receive { from, stamp, message, term, .. } = &event.kind else {
             continue;
         };
         let from = lane_of(*from);
@@ -142,18 +147,18 @@ fn messages(picked: &[&(Node, Event)], nodes: &[NodeState]) -> Vec<NeighbourMess
                 && known.from == from
                 && known.to == Some(*node)
                 && known.received.is_none()
-                && known.kind == message.word()
+                && known.kind == message.display_name()
         });
         match sent {
-            Some((_, known)) => known.received = Some(place),
+            Some((_, known)) => known.received = Some(index),
             None => messages.push((
                 *stamp,
                 NeighbourMessage {
                     from,
                     to: Some(*node),
                     sent: None,
-                    received: Some(place),
-                    kind: message.word().to_owned(),
+                    received: Some(index),
+                    kind: message.display_name().to_owned(),
                     term: *term,
                 },
             )),

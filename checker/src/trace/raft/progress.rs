@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 
-use super::breach::{Node, Sight};
-use super::event::{Index, Role, Term};
-use super::names::Names;
-use super::node::NodeState;
+use super::event::{TraceLogIndex, TraceRole, TraceTerm};
+use super::names::RaftNameInterner;
+use super::node::TracedNode;
+use super::violation::{RaftEventRef, TraceNodeIndex};
 
 /// Election timeouts allowed for electing a leader. If each round fails with probability 1/2,
 /// twenty rounds fail once in a million elections.
@@ -19,27 +19,27 @@ const ELECTION_TIMEOUTS: u64 = 20;
 const BOUND_NS_MIN: u64 = 5_000_000_000;
 
 /// Interval at which a node's commit and applied indexes are sampled.
-const SAMPLE_NS: u64 = 50_000_000;
+const SAMPLE_INTERVAL_NS: u64 = 50_000_000;
 
 /// Maximum number of samples per node, and of leader tenures. The oldest are evicted first.
 const KEPT_MAX: usize = 1 << 13;
 
 /// The final fault-free period, in monotonic time and with nodes as indexes.
 #[derive(Debug, Clone)]
-pub(super) struct Quiet {
+pub(super) struct LivenessWindow {
     pub(super) from_ns: u64,
     pub(super) until_ns: u64,
     /// The nodes that were up for the whole period.
-    pub(super) live: Vec<Node>,
+    pub(super) live: Vec<TraceNodeIndex>,
     /// Spare nodes, which are members only during a membership fault.
-    pub(super) spares: Vec<Node>,
+    pub(super) spares: Vec<TraceNodeIndex>,
 }
 
 /// A period in which a node considered itself leader, in monotonic time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Reign {
+pub struct LeaderTenure {
     /// The term in which the node was leader.
-    pub term: Term,
+    pub term: TraceTerm,
     /// Time of the node's election.
     pub from_ns: u64,
     /// Time at which the node stepped down or restarted; `None` if it did neither.
@@ -48,63 +48,73 @@ pub struct Reign {
 
 /// State of rule T15: the leaders and each node's commit and applied indexes over time.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Progress {
-    pub(super) reigns: VecDeque<(Node, Reign)>,
-    samples: Vec<VecDeque<Sample>>,
+pub(super) struct LivenessRule {
+    pub(super) tenures: VecDeque<(TraceNodeIndex, LeaderTenure)>,
+    samples: Vec<VecDeque<ProgressSample>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Sample {
+struct ProgressSample {
     time_ns: u64,
-    commit: Index,
-    applied: Index,
+    commit: TraceLogIndex,
+    applied: TraceLogIndex,
 }
 
 /// The message and evidence lines of a liveness violation.
-pub(super) type Missed = (String, Vec<String>);
+pub(super) type LivenessViolationText = (String, Vec<String>);
 
-impl Progress {
-    pub(super) fn of(n_nodes: usize) -> Progress {
-        Progress { reigns: VecDeque::new(), samples: vec![VecDeque::new(); n_nodes] }
+impl LivenessRule {
+    pub(super) fn new(n_nodes: usize) -> LivenessRule {
+        LivenessRule { tenures: VecDeque::new(), samples: vec![VecDeque::new(); n_nodes] }
     }
 
     /// Ends the node's open tenure, and starts a new one if `role` is leader.
-    pub(super) fn role(&mut self, sight: Sight, role: Role, term: Term) {
-        let node = usize::from(sight.node);
-        let mut reigns = self.reigns.iter_mut().rev();
-        let reign = reigns.find(|(leader, reign)| *leader == node && reign.until_ns.is_none());
-        if let Some((_, reign)) = reign {
-            reign.until_ns = Some(sight.mono_ns);
+    pub(super) fn on_role_change(
+        &mut self,
+        event_ref: RaftEventRef,
+        role: TraceRole,
+        term: TraceTerm,
+    ) {
+        let node = usize::from(event_ref.node);
+        let mut tenures = self.tenures.iter_mut().rev();
+        let tenure = tenures.find(|(leader, tenure)| *leader == node && tenure.until_ns.is_none());
+        if let Some((_, tenure)) = tenure {
+            tenure.until_ns = Some(event_ref.mono_ns);
         }
-        if role == Role::Leader {
-            let reign = Reign { term, from_ns: sight.mono_ns, until_ns: None };
-            self.reigns.push_back((node, reign));
-            if self.reigns.len() > KEPT_MAX {
-                self.reigns.pop_front();
+        if role == TraceRole::Leader {
+            let tenure = LeaderTenure { term, from_ns: event_ref.mono_ns, until_ns: None };
+            self.tenures.push_back((node, tenure));
+            if self.tenures.len() > KEPT_MAX {
+                self.tenures.pop_front();
             }
         }
     }
 
     /// Returns the start time of each recorded tenure.
     pub(super) fn elections_ns(&self) -> impl Iterator<Item = u64> {
-        self.reigns.iter().map(|(_, reign)| reign.from_ns)
+        self.tenures.iter().map(|(_, tenure)| tenure.from_ns)
     }
 
     /// Returns the most recently elected node that was leader at `time_ns`.
-    pub(super) fn leader_at(&self, time_ns: u64) -> Option<Node> {
-        let led = |(_, reign): &&(Node, Reign)| {
-            reign.from_ns <= time_ns && reign.until_ns.is_none_or(|until_ns| until_ns > time_ns)
+    pub(super) fn leader_at(&self, time_ns: u64) -> Option<TraceNodeIndex> {
+        let was_leader = |(_, tenure): &&(TraceNodeIndex, LeaderTenure)| {
+            tenure.from_ns <= time_ns && tenure.until_ns.is_none_or(|until_ns| until_ns > time_ns)
         };
-        self.reigns.iter().rev().find(led).map(|(node, _)| *node)
+        self.tenures.iter().rev().find(was_leader).map(|(node, _)| *node)
     }
 
     /// Samples a node's commit and applied indexes.
-    pub(super) fn reached(&mut self, sight: Sight, commit: Index, applied: Index) {
-        let samples = &mut self.samples[usize::from(sight.node)];
-        let time_ns = sight.mono_ns;
-        let sample = Sample { time_ns, commit, applied };
+    pub(super) fn record_sample(
+        &mut self,
+        event_ref: RaftEventRef,
+        commit: TraceLogIndex,
+        applied: TraceLogIndex,
+    ) {
+        let samples = &mut self.samples[usize::from(event_ref.node)];
+        let time_ns = event_ref.mono_ns;
+        let sample = ProgressSample { time_ns, commit, applied };
         match samples.back_mut() {
-            Some(last) if time_ns.saturating_sub(last.time_ns) < SAMPLE_NS => {
+            Some(last) if time_ns.saturating_sub(last.time_ns) < SAMPLE_INTERVAL_NS => {
                 (last.commit, last.applied) = (commit, applied);
             }
             _ => samples.push_back(sample),
@@ -115,80 +125,88 @@ impl Progress {
     }
 
     /// Returns a liveness violation in `window`, if any. A window that is too short is not checked.
-    pub(super) fn missed(
+    pub(super) fn find_violation(
         &self,
-        nodes: &[NodeState],
-        names: &Names,
-        quiet: &Quiet,
-    ) -> Option<Missed> {
+        nodes: &[TracedNode],
+        names: &RaftNameInterner,
+        window: &LivenessWindow,
+    ) -> Option<LivenessViolationText> {
         let election_ms =
             nodes.iter().filter_map(|node| Some(node.start.as_ref()?.election_ms)).max()?;
         let bound_ns = election_ms.saturating_mul(1_000_000 * ELECTION_TIMEOUTS).max(BOUND_NS_MIN);
-        let due_ns = quiet.from_ns.saturating_add(bound_ns);
-        if due_ns > quiet.until_ns {
+        let due_ns = window.from_ns.saturating_add(bound_ns);
+        if due_ns > window.until_ns {
             return None;
         }
-        self.no_leader(nodes, quiet, due_ns)
-            .or_else(|| self.left_behind(nodes, names, quiet, due_ns))
+        self.check_leader_elected(nodes, window, due_ns)
+            .or_else(|| self.check_voters_caught_up(nodes, names, window, due_ns))
     }
 
-    fn no_leader(&self, nodes: &[NodeState], quiet: &Quiet, due_ns: u64) -> Option<Missed> {
-        let led = |reign: &Reign| {
-            reign.from_ns <= due_ns
-                && reign.until_ns.is_none_or(|until_ns| until_ns >= quiet.from_ns)
+    fn check_leader_elected(
+        &self,
+        nodes: &[TracedNode],
+        window: &LivenessWindow,
+        due_ns: u64,
+    ) -> Option<LivenessViolationText> {
+        let was_leader = |tenure: &LeaderTenure| {
+            tenure.from_ns <= due_ns
+                && tenure.until_ns.is_none_or(|until_ns| until_ns >= window.from_ns)
         };
         // A leader that was killed never traces the end of its tenure. Whether a spare was up is
         // unknown, so it may be the leader.
-        let is_up = |node: Node| quiet.live.contains(&node) || quiet.spares.contains(&node);
-        let n_members = nodes.len() - quiet.spares.len();
-        let counts = |node: Node, reign: &Reign| is_up(node) || reign.until_ns.is_some();
-        if self.reigns.iter().any(|(node, reign)| led(reign) && counts(*node, reign))
-            || quiet.live.len() <= n_members / 2
+        let is_up =
+            |node: TraceNodeIndex| window.live.contains(&node) || window.spares.contains(&node);
+        let n_members = nodes.len() - window.spares.len();
+        let counts =
+            |node: TraceNodeIndex, tenure: &LeaderTenure| is_up(node) || tenure.until_ns.is_some();
+        if self.tenures.iter().any(|(node, tenure)| was_leader(tenure) && counts(*node, tenure))
+            || window.live.len() <= n_members / 2
         {
             return None;
         }
         let message = format!(
             "the cluster had no leader within {} ms after the last fault was healed",
-            (due_ns - quiet.from_ns) / 1_000_000
+            (due_ns - window.from_ns) / 1_000_000
         );
-        let last = self.reigns.back().map(|(node, reign)| {
+        let last = self.tenures.back().map(|(node, tenure)| {
             format!(
                 "the last leader was {}, which became leader at time {} ns",
-                nodes[*node].name, reign.from_ns
+                nodes[*node].name, tenure.from_ns
             )
         });
         Some((message, last.into_iter().collect()))
     }
 
-    fn left_behind(
+    fn check_voters_caught_up(
         &self,
-        nodes: &[NodeState],
-        names: &Names,
-        quiet: &Quiet,
+        nodes: &[TracedNode],
+        names: &RaftNameInterner,
+        window: &LivenessWindow,
         due_ns: u64,
-    ) -> Option<Missed> {
-        let config = &nodes[self.reigns.back()?.0].config;
-        let at = |node: Node, time_ns: u64| {
+    ) -> Option<LivenessViolationText> {
+        let config = &nodes[self.tenures.back()?.0].config;
+        let sample_at = |node: TraceNodeIndex, time_ns: u64| {
             self.samples[node].iter().take_while(|sample| sample.time_ns <= time_ns).last()
         };
-        let target =
-            (0..nodes.len()).filter_map(|node| Some(at(node, quiet.from_ns)?.commit)).max()?;
-        let is_voter = |node: Node| {
+        let target = (0..nodes.len())
+            .filter_map(|node| Some(sample_at(node, window.from_ns)?.commit))
+            .max()?;
+        let is_voter = |node: TraceNodeIndex| {
             nodes[node]
                 .member()
-                .is_some_and(|member| config.sets().flatten().any(|voter| *voter == member))
+                .is_some_and(|member| config.voter_sets().flatten().any(|voter| *voter == member))
         };
         let mut behind =
-            quiet.live.iter().copied().filter(|node| is_voter(*node)).filter_map(|node| {
-                let applied = at(node, due_ns)?.applied;
+            window.live.iter().copied().filter(|node| is_voter(*node)).filter_map(|node| {
+                let applied = sample_at(node, due_ns)?.applied;
                 (applied < target).then_some((node, applied))
             });
         let (node, applied) = behind.next()?;
-        let member = nodes[node].member().map(|member| names.get(member)).unwrap_or_default();
+        let member = nodes[node].member().map(|member| names.resolve(member)).unwrap_or_default();
         let message = format!(
             "{member} had applied entries only up to index {applied} by {} ms after the last \
              fault was healed, although index {target} was committed before the heal",
-            (due_ns - quiet.from_ns) / 1_000_000
+            (due_ns - window.from_ns) / 1_000_000
         );
         let others = behind
             .map(|(node, applied)| format!("{} had applied index {applied}", nodes[node].name));

@@ -8,11 +8,11 @@ use std::borrow::Cow;
 
 use serde::de::IgnoredAny;
 
-use crate::scanner::Cursor;
+use crate::scanner::ByteCursor;
 
 /// A scanned JSON value. Arrays and objects stay unparsed.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Value<'a> {
+pub(super) enum ScannedValue<'a> {
     Text(Cow<'a, str>),
     Number(u64),
     /// A number that does not fit a `u64`: negative, fractional or too large.
@@ -23,28 +23,31 @@ pub(super) enum Value<'a> {
 }
 
 /// A cursor over the fields of one JSON line.
-pub(super) struct Fields<'a> {
+pub(super) struct FieldScanner<'a> {
     line: &'a str,
-    cursor: Cursor<'a>,
+    cursor: ByteCursor<'a>,
     is_first: bool,
 }
 
 /// The reason why a line is rejected.
-pub(super) type Refusal = &'static str;
+pub(super) type LineScanError = &'static str;
 
-impl<'a> Fields<'a> {
+impl<'a> FieldScanner<'a> {
     /// Starts scanning a line, which must consist of exactly one JSON object.
-    pub(super) fn of(line: &'a [u8]) -> Result<Fields<'a>, Refusal> {
+    pub(super) fn new(line: &'a [u8]) -> Result<FieldScanner<'a>, LineScanError> {
         let line = std::str::from_utf8(line).map_err(|_| "the line is not valid UTF-8")?;
-        let mut fields = Fields { line, cursor: Cursor::new(line.as_bytes(), 0), is_first: true };
+        let mut fields =
+            FieldScanner { line, cursor: ByteCursor::new(line.as_bytes(), 0), is_first: true };
         fields.skip_space();
-        if fields.take(b'{') { Ok(fields) } else { Err("expected a JSON object") }
+        if fields.consume(b'{') { Ok(fields) } else { Err("expected a JSON object") }
     }
 
     /// Returns the next field's name and value, or `None` at the end of the object.
-    pub(super) fn next(&mut self) -> Result<Option<(Cow<'a, str>, Value<'a>)>, Refusal> {
+    pub(super) fn next_field(
+        &mut self,
+    ) -> Result<Option<(Cow<'a, str>, ScannedValue<'a>)>, LineScanError> {
         self.skip_space();
-        if self.take(b'}') {
+        if self.consume(b'}') {
             self.skip_space();
             return if self.cursor.rest().is_empty() {
                 Ok(None)
@@ -53,7 +56,7 @@ impl<'a> Fields<'a> {
             };
         }
         if !self.is_first {
-            if !self.take(b',') {
+            if !self.consume(b',') {
                 return Err("expected `,` or `}`");
             }
             self.skip_space();
@@ -62,31 +65,31 @@ impl<'a> Fields<'a> {
         if self.cursor.peek() != Some(b'"') {
             return Err("expected a field name");
         }
-        let name = self.text()?;
+        let name = self.scan_string()?;
         self.skip_space();
-        if !self.take(b':') {
+        if !self.consume(b':') {
             return Err("expected `:`");
         }
         self.skip_space();
-        Ok(Some((name, self.value()?)))
+        Ok(Some((name, self.scan_value()?)))
     }
 
-    fn value(&mut self) -> Result<Value<'a>, Refusal> {
+    fn scan_value(&mut self) -> Result<ScannedValue<'a>, LineScanError> {
         match self.cursor.peek() {
-            Some(b'"') => Ok(Value::Text(self.text()?)),
-            Some(b'0'..=b'9' | b'-') => self.number(),
-            Some(b't') if self.cursor.literal(b"true").is_some() => Ok(Value::Bool(true)),
-            Some(b'f') if self.cursor.literal(b"false").is_some() => Ok(Value::Bool(false)),
-            Some(b'n') if self.cursor.literal(b"null").is_some() => Ok(Value::Null),
-            Some(b'[' | b'{') => self.nested(),
+            Some(b'"') => Ok(ScannedValue::Text(self.scan_string()?)),
+            Some(b'0'..=b'9' | b'-') => self.scan_number(),
+            Some(b't') if self.cursor.eat(b"true").is_some() => Ok(ScannedValue::Bool(true)),
+            Some(b'f') if self.cursor.eat(b"false").is_some() => Ok(ScannedValue::Bool(false)),
+            Some(b'n') if self.cursor.eat(b"null").is_some() => Ok(ScannedValue::Null),
+            Some(b'[' | b'{') => self.scan_nested(),
             _ => Err("expected a value"),
         }
     }
 
     /// Scans a string. The cursor must be on its opening quote.
-    fn text(&mut self) -> Result<Cow<'a, str>, Refusal> {
+    fn scan_string(&mut self) -> Result<Cow<'a, str>, LineScanError> {
         self.cursor.skip(1);
-        let begin = self.cursor.place();
+        let begin = self.cursor.position();
         let mut is_plain = true;
         loop {
             self.cursor.take_while(|byte| !matches!(byte, b'"' | b'\\' | 0..=0x1f));
@@ -98,7 +101,7 @@ impl<'a> Fields<'a> {
             }
             is_plain = false;
         }
-        let end = self.cursor.place();
+        let end = self.cursor.position();
         self.cursor.skip(1);
         if is_plain {
             return Ok(Cow::Borrowed(&self.line[begin..end]));
@@ -109,31 +112,33 @@ impl<'a> Fields<'a> {
             .map_err(|_| "a string contains an invalid escape sequence")
     }
 
-    fn number(&mut self) -> Result<Value<'a>, Refusal> {
-        let begin = self.cursor.place();
+    fn scan_number(&mut self) -> Result<ScannedValue<'a>, LineScanError> {
+        let begin = self.cursor.position();
         let is_part = |byte: u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
-        if let Some(whole) = self.cursor.number()
+        if let Some(integer) = self.cursor.parse_u64()
             && !self.cursor.peek().is_some_and(is_part)
         {
-            return Ok(Value::Number(whole));
+            return Ok(ScannedValue::Number(integer));
         }
         self.cursor.take_while(is_part);
-        let text = &self.line[begin..self.cursor.place()];
+        let text = &self.line[begin..self.cursor.position()];
         match serde_json::from_str::<serde_json::Number>(text) {
-            Ok(number) => Ok(number.as_u64().map_or(Value::OtherNumber(text), Value::Number)),
+            Ok(number) => {
+                Ok(number.as_u64().map_or(ScannedValue::OtherNumber(text), ScannedValue::Number))
+            }
             Err(_) => Err("invalid number"),
         }
     }
 
     /// Scans a whole array or object and returns its text.
-    fn nested(&mut self) -> Result<Value<'a>, Refusal> {
-        let begin = self.cursor.place();
+    fn scan_nested(&mut self) -> Result<ScannedValue<'a>, LineScanError> {
+        let begin = self.cursor.position();
         let mut depth = 0usize;
         let mut is_simple = true;
         loop {
             match self.cursor.peek() {
                 Some(b'"') => {
-                    self.text()?;
+                    self.scan_string()?;
                     is_simple = false;
                     continue;
                 }
@@ -151,17 +156,19 @@ impl<'a> Fields<'a> {
                 break;
             }
         }
-        let text = &self.line[begin..self.cursor.place()];
+        let text = &self.line[begin..self.cursor.position()];
         // Fast path: most arrays are pairs of integers, which `parse_pair` validates strictly.
-        if is_simple && pair(text).is_some() || serde_json::from_str::<IgnoredAny>(text).is_ok() {
-            Ok(Value::Nested(text))
+        if is_simple && parse_pair(text).is_some()
+            || serde_json::from_str::<IgnoredAny>(text).is_ok()
+        {
+            Ok(ScannedValue::Nested(text))
         } else {
             Err("invalid array or object")
         }
     }
 
-    fn take(&mut self, byte: u8) -> bool {
-        self.cursor.literal(&[byte]).is_some()
+    fn consume(&mut self, byte: u8) -> bool {
+        self.cursor.eat(&[byte]).is_some()
     }
 
     fn skip_space(&mut self) {
@@ -170,20 +177,20 @@ impl<'a> Fields<'a> {
 }
 
 /// Parses an array of exactly two unsigned integers, such as `[7,3]`.
-pub(super) fn pair(text: &str) -> Option<(u64, u64)> {
+pub(super) fn parse_pair(text: &str) -> Option<(u64, u64)> {
     let (first, second) = text.strip_prefix('[')?.strip_suffix(']')?.split_once(',')?;
-    Some((whole(first)?, whole(second)?))
+    Some((parse_u64(first)?, parse_u64(second)?))
 }
 
-fn whole(text: &str) -> Option<u64> {
+fn parse_u64(text: &str) -> Option<u64> {
     let text = text.trim_matches(' ');
-    let is_whole = text.bytes().all(|byte| byte.is_ascii_digit())
+    let is_integer = text.bytes().all(|byte| byte.is_ascii_digit())
         && (text.len() == 1 || !text.starts_with('0'));
-    if is_whole { text.parse().ok() } else { None }
+    if is_integer { text.parse().ok() } else { None }
 }
 
 /// Parses a hash of exactly 16 lowercase hex digits.
-pub(super) fn hash(text: &str) -> Option<u64> {
+pub(super) fn parse_hash(text: &str) -> Option<u64> {
     if text.len() != 16 {
         return None;
     }

@@ -3,24 +3,24 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::event::{Event, Told, What};
-use super::line::{self, Line};
-use super::names::Names;
+use super::event::{RaftEventHeader, RaftEventKind, RaftTraceEvent};
+use super::line::{self, RaftTraceLine};
+use super::names::RaftNameInterner;
 use crate::history::read::LINE_BYTES_MAX;
 use crate::trace::envelope::{SequenceValidator, check_node, host_time_ns};
 use crate::trace::error::{TraceError, TraceErrorKind};
 
 /// The parser state and the unchecked events of one node's trace.
 #[derive(Debug, Default)]
-pub(super) struct Stream {
+pub(super) struct RaftEventStream {
     /// Events that are parsed but not yet checked.
-    pub(super) events: VecDeque<Event>,
+    pub(super) events: VecDeque<RaftTraceEvent>,
     /// The error that stopped parsing, if any.
     pub(super) error: Option<TraceError>,
     /// The largest Lamport stamp so far. Stamps never decrease within an incarnation.
-    pub(super) stamp: u64,
+    pub(super) max_lamport: u64,
     /// Position of the last parsed event. Positions increase along a node's trace.
-    read: Position,
+    last_position: TracePosition,
     /// The bytes of a line whose newline has not arrived yet.
     partial: Vec<u8>,
     n_lines: u64,
@@ -30,73 +30,84 @@ pub(super) struct Stream {
 }
 
 /// A position in a node's trace: the incarnation and the Lamport stamp.
-pub(super) type Position = (u64, u64);
+pub(super) type TracePosition = (u64, u64);
 
-impl Stream {
+impl RaftEventStream {
     /// Parses more bytes, which may end mid-line. Does nothing after an error.
-    pub(super) fn take(&mut self, node: &str, mut bytes: &[u8], names: &mut Names) {
+    pub(super) fn push_bytes(
+        &mut self,
+        node: &str,
+        mut bytes: &[u8],
+        names: &mut RaftNameInterner,
+    ) {
         while self.error.is_none() {
             let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else {
-                self.keep(bytes);
+                self.buffer_partial_line(bytes);
                 return;
             };
             let (line, rest) = bytes.split_at(end + 1);
             bytes = rest;
-            let taken = if self.partial.is_empty() {
-                self.take_line(node, line, names)
+            let parsed = if self.partial.is_empty() {
+                self.parse_line(node, line, names)
             } else {
                 self.partial.extend_from_slice(line);
                 let line = std::mem::take(&mut self.partial);
-                self.take_line(node, &line, names)
+                self.parse_line(node, &line, names)
             };
-            if let Err(kind) = taken {
+            if let Err(kind) = parsed {
                 self.fail(kind);
             }
         }
     }
 
     /// Adds an event that was passed in memory instead of as a line. Does nothing after an error.
-    pub(super) fn tell(&mut self, told: &Told, what: What) {
+    pub(super) fn push_event(&mut self, header: &RaftEventHeader, payload: RaftEventKind) {
         if self.error.is_some() {
             return;
         }
         self.n_lines += 1;
-        let is_start = || Ok(matches!(what, What::Start(_)));
-        match self.sequence.advance((told.incarnation, told.seq), is_start) {
+        let is_start = || Ok(matches!(payload, RaftEventKind::Start(_)));
+        match self.sequence.advance((header.incarnation, header.seq), is_start) {
             Ok(true) => self.mono_offset_ns = 0,
             Ok(false) => {}
             Err(kind) => return self.fail(kind),
         }
-        self.push(told, Some(what));
+        self.push(header, Some(payload));
     }
 
     /// Records how far the trace has been read, and queues the event unless its kind is unknown.
     #[inline]
-    fn push(&mut self, told: &Told, what: Option<What>) {
-        self.stamp = self.stamp.max(told.lamport);
-        self.read = (told.incarnation, told.lamport);
+    fn push(&mut self, told: &RaftEventHeader, what: Option<RaftEventKind>) {
+        self.max_lamport = self.max_lamport.max(told.lamport);
+        self.last_position = (told.incarnation, told.lamport);
         let Some(what) = what else { return };
-        self.events.push_back(Event {
+        self.events.push_back(RaftTraceEvent {
             line: u32::try_from(self.n_lines).unwrap_or(u32::MAX),
             mono_ns: told.mono_ns,
             lamport: told.lamport,
-            what,
+            kind: what,
         });
     }
 
     /// Returns whether the event at `position` may still be unchecked: queued or, if the trace
     /// `may_grow`, yet to arrive. The first queued event belongs to `incarnation` unless it is a
     /// start event.
-    pub(super) fn may_hold(&self, position: Position, life: u64, goes_on: bool) -> bool {
+    pub(super) fn may_be_pending(
+        &self,
+        position: TracePosition,
+        incarnation: u64,
+        may_grow: bool,
+    ) -> bool {
         match self.events.front() {
             Some(front) => {
-                let life = match &front.what {
-                    What::Start(start) => start.incarnation,
-                    _ => life,
+                let incarnation = match &front.kind {
+                    RaftEventKind::Start(start) => start.incarnation,
+                    _ => incarnation,
                 };
-                (life, front.lamport) <= position && (position <= self.read || goes_on)
+                (incarnation, front.lamport) <= position
+                    && (position <= self.last_position || may_grow)
             }
-            None => goes_on && self.error.is_none() && self.read < position,
+            None => may_grow && self.error.is_none() && self.last_position < position,
         }
     }
 
@@ -114,11 +125,11 @@ impl Stream {
     }
 
     /// Returns whether at least one line was parsed or rejected.
-    pub(super) fn has_begun(&self) -> bool {
+    pub(super) fn has_lines(&self) -> bool {
         self.n_lines > 0
     }
 
-    fn keep(&mut self, bytes: &[u8]) {
+    fn buffer_partial_line(&mut self, bytes: &[u8]) {
         self.partial.extend_from_slice(bytes);
         if self.partial.len() > LINE_BYTES_MAX {
             self.n_lines += 1;
@@ -126,32 +137,32 @@ impl Stream {
         }
     }
 
-    fn take_line(
+    fn parse_line(
         &mut self,
         node: &str,
         line: &[u8],
-        names: &mut Names,
+        names: &mut RaftNameInterner,
     ) -> Result<(), TraceErrorKind> {
         self.n_lines += 1;
         if line.len() > LINE_BYTES_MAX {
             return Err(TraceErrorKind::LineTooLong { limit: LINE_BYTES_MAX });
         }
-        let read = Line::read(line).map_err(refused)?;
-        check_node(read.node().map_err(refused)?, node)?;
+        let parsed = RaftTraceLine::parse(line).map_err(json_error)?;
+        check_node(parsed.node().map_err(json_error)?, node)?;
         let (incarnation, seq) =
-            (read.incarnation().map_err(refused)?, read.seq().map_err(refused)?);
-        let is_start = || Ok(read.kind().map_err(refused)? == line::START);
+            (parsed.incarnation().map_err(json_error)?, parsed.seq().map_err(json_error)?);
+        let is_start = || Ok(parsed.kind().map_err(json_error)? == line::START_KIND);
         if self.sequence.advance((incarnation, seq), is_start)? {
-            self.mono_offset_ns = read.mono_offset_ns();
+            self.mono_offset_ns = parsed.mono_offset_ns();
         }
-        let what = read.what(names, self.mono_offset_ns).map_err(refused)?;
-        let lamport = read.lamport().map_err(refused)?;
-        let mono_ns = host_time_ns(read.mono_ns().map_err(refused)?, self.mono_offset_ns);
-        self.push(&Told { incarnation, seq, mono_ns, lamport }, what);
+        let what = parsed.to_event(names, self.mono_offset_ns).map_err(json_error)?;
+        let lamport = parsed.lamport().map_err(json_error)?;
+        let mono_ns = host_time_ns(parsed.mono_ns().map_err(json_error)?, self.mono_offset_ns);
+        self.push(&RaftEventHeader { incarnation, seq, mono_ns, lamport }, what);
         Ok(())
     }
 }
 
-fn refused(reason: &'static str) -> TraceErrorKind {
+fn json_error(reason: &'static str) -> TraceErrorKind {
     TraceErrorKind::Json(reason.into())
 }

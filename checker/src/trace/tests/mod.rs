@@ -1,30 +1,30 @@
 //! Tests the quorum trace rules on small handwritten traces that satisfy or violate each rule, and
 //! on damaged or malformed files.
 
-mod late;
+mod freshness;
 mod notation;
-mod reading;
+mod parsing;
 mod rules;
-mod upkeep;
+mod tombstones;
 mod writes;
 
-use self::notation::{Settings, traces};
-use super::{Conditions, NodeTraces, Violation};
+use self::notation::{QuorumSetup, parse_scenario};
+use super::{NodeTraces, TraceConditions, TraceViolation};
 
 /// Returns the violations in `traces`, assuming that all nodes have exited.
-fn broken(traces: &NodeTraces) -> Vec<Violation> {
-    traces.check(&settled())
+fn find_violations(traces: &NodeTraces) -> Vec<TraceViolation> {
+    traces.check(&all_nodes_exited())
 }
 
 /// Returns check conditions in which all nodes have exited and the history starts at time 0.
-fn settled() -> Conditions {
-    Conditions { settled: true, ..Conditions::default() }
+fn all_nodes_exited() -> TraceConditions {
+    TraceConditions { settled: true, ..TraceConditions::default() }
 }
 
 /// Asserts that a scenario violates exactly the `expected` rules.
 #[track_caller]
-fn check(settings: Settings, story: &str, expected: &[&str]) {
-    let violations = broken(&traces(settings, story));
+fn assert_violations(settings: QuorumSetup, scenario: &str, expected: &[&str]) {
+    let violations = find_violations(&parse_scenario(settings, scenario));
     let rules: Vec<&str> = violations.iter().map(|violation| violation.rule).collect();
     assert_eq!(rules, expected, "{violations:#?}");
 }

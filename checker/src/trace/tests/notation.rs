@@ -23,7 +23,7 @@ use crate::trace::NodeTraces;
 
 /// Quorum configuration shared by all nodes of a scenario.
 #[derive(Clone, Copy)]
-pub(super) struct Settings {
+pub(super) struct QuorumSetup {
     pub(super) n: u64,
     pub(super) r: u64,
     pub(super) w: u64,
@@ -32,88 +32,94 @@ pub(super) struct Settings {
 }
 
 /// Majority read and write quorums, with write-back.
-pub(super) const SOUND: Settings = Settings { n: 3, r: 2, w: 2, write_back: true, reaping: "safe" };
+pub(super) const SOUND: QuorumSetup =
+    QuorumSetup { n: 3, r: 2, w: 2, write_back: true, reaping: "safe" };
 
 /// Quorums of one, without write-back: the fastest and least safe configuration.
-pub(super) const WEAK: Settings =
-    Settings { n: 3, r: 1, w: 1, write_back: false, reaping: "grace" };
+pub(super) const WEAK: QuorumSetup =
+    QuorumSetup { n: 3, r: 1, w: 1, write_back: false, reaping: "grace" };
 
 /// Names of the nodes in every scenario.
 pub(super) const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 /// Expands a scenario into the trace text of each node.
-pub(super) fn texts(settings: Settings, story: &str) -> BTreeMap<&'static str, String> {
-    let mut writers: BTreeMap<&str, Writer> =
-        NODES.into_iter().map(|node| (node, Writer::new(node))).collect();
+pub(super) fn scenario_traces(
+    settings: QuorumSetup,
+    scenario: &str,
+) -> BTreeMap<&'static str, String> {
+    let mut writers: BTreeMap<&str, QuorumTraceBuilder> =
+        NODES.into_iter().map(|node| (node, QuorumTraceBuilder::new(node))).collect();
     for writer in writers.values_mut() {
-        writer.start(0, settings);
+        writer.start_incarnation(0, settings);
     }
-    let rows = story.lines().map(str::trim).filter(|row| !row.is_empty());
+    let rows = scenario.lines().map(str::trim).filter(|row| !row.is_empty());
     for (row, stamp) in rows.zip(1..) {
         let (node, event) = row.split_once(' ').expect("a row names a node");
-        writers.get_mut(node).expect("a node of the story").event(stamp, event, settings);
+        writers.get_mut(node).expect("a node of the story").write_event(stamp, event, settings);
     }
     writers.into_iter().map(|(node, writer)| (node, writer.text)).collect()
 }
 
 /// Expands a scenario and parses the resulting traces.
-pub(super) fn traces(settings: Settings, story: &str) -> NodeTraces {
+pub(super) fn parse_scenario(settings: QuorumSetup, scenario: &str) -> NodeTraces {
     let mut traces = NodeTraces::default();
-    for (node, text) in texts(settings, story) {
+    for (node, text) in scenario_traces(settings, scenario) {
         traces.add(node, Ok(text.as_bytes()));
     }
     traces
 }
 
-struct Writer {
+struct QuorumTraceBuilder {
     node: &'static str,
     incarnation: u64,
     seq: u64,
     text: String,
 }
 
-impl Writer {
-    fn new(node: &'static str) -> Writer {
-        Writer { node, incarnation: 0, seq: 0, text: String::new() }
+impl QuorumTraceBuilder {
+    fn new(node: &'static str) -> QuorumTraceBuilder {
+        QuorumTraceBuilder { node, incarnation: 0, seq: 0, text: String::new() }
     }
 
-    fn start(&mut self, stamp: u64, settings: Settings) {
+    fn start_incarnation(&mut self, stamp: u64, settings: QuorumSetup) {
         (self.incarnation, self.seq) = (self.incarnation + 1, 0);
-        let Settings { n, r, w, write_back, reaping } = settings;
+        let QuorumSetup { n, r, w, write_back, reaping } = settings;
         let fields = json!({"n": n, "r": r, "w": w, "write_back": write_back, "versions": "quorum", "reaping": reaping, "members": NODES,
             "mono_offset_ns": 0});
-        self.line(stamp, "start", fields);
+        self.write_line(stamp, "start", fields);
     }
 
-    fn event(&mut self, stamp: u64, event: &str, settings: Settings) {
-        let words: Vec<&str> = event.split_whitespace().collect();
+    fn write_event(&mut self, stamp: u64, event: &str, settings: QuorumSetup) {
+        let tokens: Vec<&str> = event.split_whitespace().collect();
         let op = |number: &str| format!("{}/{}/{number}", self.node, self.incarnation);
-        let (kind, fields) = match words[..] {
-            ["restart"] => return self.start(stamp, settings),
+        let (kind, fields) = match tokens[..] {
+            ["restart"] => return self.start_incarnation(stamp, settings),
             ["assign", number, key, new, value, ref rest @ ..] => {
-                let mut fields = json!({"op": op(number), "key": key, "version": version(new), "value_id": value});
+                let mut fields = json!({"op": op(number), "key": key, "version": parse_version(new), "value_id": value});
                 let since = rest.iter().find_map(|word| word.strip_prefix("since="));
                 if let Some(row) = since {
                     fields["begun_ns"] = json!(row.parse::<u64>().expect("a row") * 1_000_000);
                 }
                 let counts = &rest[usize::from(since.is_some())..];
                 if !counts.is_empty() {
-                    fields["vector"] = counts.iter().map(|count| actor(count)).collect();
+                    fields["vector"] =
+                        counts.iter().map(|count| parse_vector_entry(count)).collect();
                 }
                 ("assign", fields)
             }
             [kind @ ("put" | "found"), key, held, value, ref counts @ ..] => {
-                let mut fields = json!({"key": key, "version": version(held), "value_id": value, "durable": true});
+                let mut fields = json!({"key": key, "version": parse_version(held), "value_id": value, "durable": true});
                 if kind == "found" {
                     fields["replayed"] = json!(true);
                 }
                 if !counts.is_empty() {
-                    fields["vector"] = counts.iter().map(|count| actor(count)).collect();
+                    fields["vector"] =
+                        counts.iter().map(|count| parse_vector_entry(count)).collect();
                 }
                 ("put", fields)
             }
             [kind @ ("reap" | "found-reap"), key, held] => {
-                let mut fields = json!({"key": key, "version": version(held)});
+                let mut fields = json!({"key": key, "version": parse_version(held)});
                 if kind == "found-reap" {
                     fields["replayed"] = json!(true);
                 }
@@ -122,27 +128,34 @@ impl Writer {
             ["get", number, key, ref replies @ ..] => {
                 let reply = |text: &&str| {
                     let (node, held) = text.split_once('=').expect("a reply is node=version");
-                    json!({"node": node, "version": version(held)})
+                    json!({"node": node, "version": parse_version(held)})
                 };
                 let replies: Vec<Value> = replies.iter().map(reply).collect();
                 ("get", json!({"op": op(number), "key": key, "replies": replies}))
             }
             ["write-back", number, key, newest, needed] => {
-                let fields = json!({"op": op(number), "key": key, "version": version(newest), "needed": needed == "yes", "holders": 1});
+                let fields = json!({"op": op(number), "key": key, "version": parse_version(newest), "needed": needed == "yes", "holders": 1});
                 ("write_back", fields)
             }
-            [f @ ("put-done" | "get-done" | "delete-done"), number, key, outcome, of, acks] => {
+            [
+                f @ ("put-done" | "get-done" | "delete-done"),
+                number,
+                key,
+                outcome,
+                op_version,
+                acks,
+            ] => {
                 let acks: Vec<&str> = acks.split(',').filter(|node| *node != "-").collect();
                 let f = f.trim_end_matches("-done");
-                let fields = json!({"op": op(number), "f": f, "key": key, "outcome": outcome, "version": version(of), "acks": acks});
+                let fields = json!({"op": op(number), "f": f, "key": key, "outcome": outcome, "version": parse_version(op_version), "acks": acks});
                 ("done", fields)
             }
             _ => panic!("no event `{event}`"),
         };
-        self.line(stamp, kind, fields);
+        self.write_line(stamp, kind, fields);
     }
 
-    fn line(&mut self, stamp: u64, kind: &str, mut fields: Value) {
+    fn write_line(&mut self, stamp: u64, kind: &str, mut fields: Value) {
         fields["node"] = json!(self.node);
         fields["incarnation"] = json!(self.incarnation);
         fields["seq"] = json!(self.seq);
@@ -154,12 +167,12 @@ impl Writer {
     }
 }
 
-fn actor(text: &str) -> Value {
+fn parse_vector_entry(text: &str) -> Value {
     let (node, count) = text.split_once(':').expect("a count is node:count");
     json!([node, 1, count.parse::<u64>().expect("a count")])
 }
 
-fn version(text: &str) -> Value {
+fn parse_version(text: &str) -> Value {
     match text.split_once('@') {
         Some((counter, node)) => {
             let counter: u64 = counter.parse().expect("a counter");

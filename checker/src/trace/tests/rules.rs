@@ -1,11 +1,11 @@
 //! Scenarios that violate a quorum trace rule, paired with near misses that do not.
 
-use super::notation::{SOUND, Settings, WEAK, texts, traces};
-use super::{broken, check};
-use crate::trace::{Conditions, NodeTraces};
+use super::notation::{QuorumSetup, SOUND, WEAK, parse_scenario, scenario_traces};
+use super::{assert_violations, find_violations};
+use crate::trace::{NodeTraces, TraceConditions};
 
 /// Scenario with a put that is durable on n1 and n2, and a get on n3 that writes it back.
-const GOOD: &str = "
+const PUT_THEN_GET: &str = "
     n1 assign 1 k 1@n1 17
     n1 put k 1@n1 17
     n2 put k 1@n1 17
@@ -16,18 +16,18 @@ const GOOD: &str = "
     n3 get-done 1 k ok 1@n1 n2,n3";
 
 #[test]
-fn a_put_and_a_get_of_it_keep_every_rule() {
-    check(SOUND, GOOD, &[]);
-    check(WEAK, GOOD, &[]);
-    check(SOUND, "", &[]);
+fn a_put_and_a_get_of_it_violate_no_rule() {
+    assert_violations(SOUND, PUT_THEN_GET, &[]);
+    assert_violations(WEAK, PUT_THEN_GET, &[]);
+    assert_violations(SOUND, "", &[]);
 }
 
 /// Every prefix is a legal trace, because all nodes may be killed at any moment.
 #[test]
-fn every_prefix_of_a_good_story_keeps_every_rule() {
-    let rows: Vec<&str> = GOOD.lines().collect();
+fn no_prefix_of_a_correct_scenario_violates_a_rule() {
+    let rows: Vec<&str> = PUT_THEN_GET.lines().collect();
     for end in 0..=rows.len() {
-        check(SOUND, &rows[..end].join("\n"), &[]);
+        assert_violations(SOUND, &rows[..end].join("\n"), &[]);
     }
 }
 
@@ -37,16 +37,16 @@ fn k1_an_acknowledged_put_is_durable_on_w_replicas() {
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1";
-    check(SOUND, too_few, &["trace K1"]);
-    check(WEAK, too_few, &[]);
-    check(SOUND, &too_few.replace(" ok ", " unknown "), &[]);
+    assert_violations(SOUND, too_few, &["trace K1"]);
+    assert_violations(WEAK, too_few, &[]);
+    assert_violations(SOUND, &too_few.replace(" ok ", " unknown "), &[]);
 
     let one_counted_twice = too_few.replace("1@n1 n1", "1@n1 n1,n1");
-    check(SOUND, &one_counted_twice, &["trace K1"]);
-    let stranger = too_few.replace("1@n1 n1", "1@n1 n1,n9");
-    check(SOUND, &stranger, &["trace K1"]);
+    assert_violations(SOUND, &one_counted_twice, &["trace K1"]);
+    let unknown_node = too_few.replace("1@n1 n1", "1@n1 n1,n9");
+    assert_violations(SOUND, &unknown_node, &["trace K1"]);
     let no_version = too_few.replace("ok 1@n1", "ok -");
-    check(WEAK, &no_version, &["trace K1"]);
+    assert_violations(WEAK, &no_version, &["trace K1"]);
 }
 
 #[test]
@@ -56,41 +56,41 @@ fn k1_an_acknowledgement_before_the_version_is_durable_does_not_count() {
         n1 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2
         n2 put k 1@n1 17";
-    check(SOUND, early, &["trace K1"]);
+    assert_violations(SOUND, early, &["trace K1"]);
     let never = early.replace("n2 put k 1@n1 17", "");
-    check(SOUND, &never, &["trace K1"]);
+    assert_violations(SOUND, &never, &["trace K1"]);
     let other_key = early.replace("n2 put k ", "n2 put j ");
-    check(SOUND, &other_key, &["trace K1", "trace K10"]);
+    assert_violations(SOUND, &other_key, &["trace K1", "trace K10"]);
     let late_but_not_counted = "
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n3 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n3
         n2 put k 1@n1 17";
-    check(SOUND, late_but_not_counted, &[]);
+    assert_violations(SOUND, late_but_not_counted, &[]);
 }
 
 #[test]
-fn k1_a_replica_with_something_newer_acknowledges_without_taking_the_older() {
+fn k1_a_replica_with_a_newer_version_may_acknowledge_without_storing() {
     let newer = "
         n2 assign 1 k 5@n2 18
         n2 put k 5@n2 18
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2";
-    check(SOUND, newer, &[]);
-    check(SOUND, &newer.replace("5@n2", "0@n2"), &["trace K1"]);
+    assert_violations(SOUND, newer, &[]);
+    assert_violations(SOUND, &newer.replace("5@n2", "0@n2"), &["trace K1"]);
 }
 
 #[test]
-fn k1_a_version_that_only_the_log_of_a_killed_replica_told_of_counts() {
+fn k1_a_version_traced_only_during_log_replay_counts_as_durable() {
     let replayed = "
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n2 restart
         n2 found k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2";
-    check(SOUND, replayed, &[]);
+    assert_violations(SOUND, replayed, &[]);
 }
 
 #[test]
@@ -100,26 +100,26 @@ fn k1_a_key_is_held_by_its_home_replicas_only() {
         n2 put k 1@n1 17
         n4 put k 1@n1 17
         n5 put j 1@n5 18";
-    check(SOUND, three, &[]);
+    assert_violations(SOUND, three, &[]);
     let four = three.replace("put j", "put k");
-    check(SOUND, &four, &["trace K1"]);
-    check(Settings { n: 4, ..SOUND }, &four, &[]);
+    assert_violations(SOUND, &four, &["trace K1"]);
+    assert_violations(QuorumSetup { n: 4, ..SOUND }, &four, &[]);
 }
 
 #[test]
-fn k2_a_replicas_version_never_goes_back_within_a_life() {
+fn k2_a_replicas_version_never_goes_back_within_an_incarnation() {
     let back = "
         n1 put k 2@n1 17
         n1 put k 1@n1 18";
-    check(SOUND, back, &["trace K2"]);
-    check(WEAK, back, &["trace K2"]);
-    check(SOUND, &back.replace("1@n1", "3@n1"), &[]);
-    check(SOUND, &back.replace("put k 1", "put j 1"), &[]);
-    check(SOUND, &back.replace("n1 put k 1", "n2 put k 1"), &[]);
+    assert_violations(SOUND, back, &["trace K2"]);
+    assert_violations(WEAK, back, &["trace K2"]);
+    assert_violations(SOUND, &back.replace("1@n1", "3@n1"), &[]);
+    assert_violations(SOUND, &back.replace("put k 1", "put j 1"), &[]);
+    assert_violations(SOUND, &back.replace("n1 put k 1", "n2 put k 1"), &[]);
 }
 
 #[test]
-fn k2_a_restarted_replica_finds_again_what_it_held() {
+fn k2_a_restarted_replica_recovers_the_versions_it_held() {
     let kept = "
         n1 put k 2@n1 17
         n1 put j 1@n1 16
@@ -127,21 +127,21 @@ fn k2_a_restarted_replica_finds_again_what_it_held() {
         n1 found j 1@n1 16
         n1 found k 2@n1 17
         n1 put k 3@n1 18";
-    check(SOUND, kept, &[]);
-    check(SOUND, &kept.replace("found k 2@n1 17", "found k 1@n1 15"), &["trace K2"]);
-    check(SOUND, &kept.replace("n1 found k 2@n1 17", ""), &["trace K2"]);
+    assert_violations(SOUND, kept, &[]);
+    assert_violations(SOUND, &kept.replace("found k 2@n1 17", "found k 1@n1 15"), &["trace K2"]);
+    assert_violations(SOUND, &kept.replace("n1 found k 2@n1 17", ""), &["trace K2"]);
 }
 
 /// A replica may be killed after persisting a version but before tracing it.
 #[test]
-fn k2_a_restarted_replica_may_find_more_than_it_told() {
+fn k2_a_restarted_replica_may_recover_versions_that_it_never_traced() {
     let more = "
         n1 put k 2@n1 17
         n1 restart
         n1 found j 1@n1 16
         n1 found k 4@n1 18
         n1 put k 5@n1 19";
-    check(SOUND, more, &[]);
+    assert_violations(SOUND, more, &[]);
 }
 
 /// The start and replay events are written as one batch, which a second kill may cut anywhere.
@@ -157,36 +157,36 @@ fn k2_a_replica_killed_again_during_its_replay_has_lost_nothing() {
         n1 found j 1@n1 16
         n1 found k 2@n1 17
         n1 put j 3@n1 19";
-    check(SOUND, killed_twice, &[]);
+    assert_violations(SOUND, killed_twice, &[]);
     let lost = killed_twice.replace("n1 found k 2@n1 17", "");
-    check(SOUND, &lost, &["trace K2"]);
+    assert_violations(SOUND, &lost, &["trace K2"]);
     let not_yet = lost.replace("n1 put j 3@n1 19", "");
-    check(SOUND, &not_yet, &[]);
+    assert_violations(SOUND, &not_yet, &[]);
 }
 
 #[test]
-fn k3_a_version_stands_for_one_value() {
+fn k3_a_version_identifies_one_value() {
     let two_values = "
         n1 assign 1 k 1@n1 17
         n2 put k 1@n1 18";
     for settings in [SOUND, WEAK] {
-        check(settings, two_values, &["trace K3"]);
-        check(settings, &two_values.replace("18", "17"), &[]);
-        check(settings, &two_values.replace("2 put k 1@n1", "2 put k 1@n2"), &[]);
-        check(settings, &two_values.replace("put k", "put j"), &["trace K10"]);
+        assert_violations(settings, two_values, &["trace K3"]);
+        assert_violations(settings, &two_values.replace("18", "17"), &[]);
+        assert_violations(settings, &two_values.replace("2 put k 1@n1", "2 put k 1@n2"), &[]);
+        assert_violations(settings, &two_values.replace("put k", "put j"), &["trace K10"]);
     }
     let assigned_twice = "
         n1 assign 1 k 1@n1 17
         n1 assign 2 k 1@n1 18";
-    check(SOUND, assigned_twice, &["trace K3"]);
+    assert_violations(SOUND, assigned_twice, &["trace K3"]);
     let two_replicas = "
         n2 put k 1@n1 17
         n3 put k 1@n1 18";
-    check(SOUND, two_replicas, &["trace K3"]);
+    assert_violations(SOUND, two_replicas, &["trace K3"]);
 }
 
 /// Scenario in which a majority holds the newest version, so that no write-back is needed.
-const HELD: &str = "
+const REPLICATED: &str = "
     n1 put k 1@n1 17
     n2 put k 1@n1 17
     n1 put k 2@n1 18
@@ -195,39 +195,39 @@ const HELD: &str = "
 
 #[test]
 fn k5_a_get_returns_the_newest_of_its_replies() {
-    let newest = HELD.to_owned()
+    let newest = REPLICATED.to_owned()
         + "n4 get 1 k n3=1@n1 n1=2@n1 n2=2@n1
            n4 write-back 1 k 2@n1 no
            n4 get-done 1 k ok 2@n1 n1,n2";
-    check(SOUND, &newest, &[]);
+    assert_violations(SOUND, &newest, &[]);
     let older = newest.replace("ok 2@n1", "ok 1@n1");
-    check(SOUND, &older, &["trace K5"]);
-    check(WEAK, &older, &["trace K5"]);
-    check(SOUND, &older.replace(" ok ", " failed "), &[]);
-    check(SOUND, &newest.replace("ok 2@n1", "ok -"), &["trace K5"]);
+    assert_violations(SOUND, &older, &["trace K5"]);
+    assert_violations(WEAK, &older, &["trace K5"]);
+    assert_violations(SOUND, &older.replace(" ok ", " failed "), &[]);
+    assert_violations(SOUND, &newest.replace("ok 2@n1", "ok -"), &["trace K5"]);
     let nothing = "
         n4 get 1 k n1=- n2=-
         n4 get-done 1 k ok - -";
-    check(SOUND, nothing, &[]);
-    check(SOUND, &nothing.replace("ok -", "ok 1@n1"), &["trace K5"]);
+    assert_violations(SOUND, nothing, &[]);
+    assert_violations(SOUND, &nothing.replace("ok -", "ok 1@n1"), &["trace K5"]);
 }
 
 #[test]
 fn k5_a_get_uses_replies_of_r_nodes() {
-    let two = HELD.to_owned()
+    let two = REPLICATED.to_owned()
         + "n4 get 1 k n1=2@n1 n2=2@n1
            n4 write-back 1 k 2@n1 no
            n4 get-done 1 k ok 2@n1 n1,n2";
-    check(SOUND, &two, &[]);
+    assert_violations(SOUND, &two, &[]);
     let one = two.replace("n1=2@n1 n2=2@n1", "n2=2@n1");
-    check(SOUND, &one, &["trace K5"]);
-    check(WEAK, &one, &[]);
-    check(SOUND, &two.replace("n1=2@n1 n2=2@n1", "n2=2@n1 n2=2@n1"), &["trace K5"]);
-    let untold = HELD.to_owned() + "n4 get-done 1 k ok 2@n1 n1,n2";
-    check(SOUND, &untold, &["trace K5"]);
-    check(SOUND, &untold.replace("get-done 1 k ok", "get-done 1 k failed"), &[]);
-    let of_a_former_life = two.replace("n4 get-done", "n4 restart\nn4 get-done");
-    check(SOUND, &of_a_former_life, &["trace K5"]);
+    assert_violations(SOUND, &one, &["trace K5"]);
+    assert_violations(WEAK, &one, &[]);
+    assert_violations(SOUND, &two.replace("n1=2@n1 n2=2@n1", "n2=2@n1 n2=2@n1"), &["trace K5"]);
+    let no_replies = REPLICATED.to_owned() + "n4 get-done 1 k ok 2@n1 n1,n2";
+    assert_violations(SOUND, &no_replies, &["trace K5"]);
+    assert_violations(SOUND, &no_replies.replace("get-done 1 k ok", "get-done 1 k failed"), &[]);
+    let earlier_incarnation = two.replace("n4 get-done", "n4 restart\nn4 get-done");
+    assert_violations(SOUND, &earlier_incarnation, &["trace K5"]);
 }
 
 #[test]
@@ -236,46 +236,46 @@ fn k5_a_reply_shows_what_is_durable() {
         n2 put k 1@n1 17
         n3 get 1 k n2=1@n1 n3=-
         n3 get-done 1 k failed 1@n1 n2";
-    check(SOUND, shown, &[]);
-    check(SOUND, &shown.replace("n2 put k 1@n1 17", ""), &["trace K5"]);
+    assert_violations(SOUND, shown, &[]);
+    assert_violations(SOUND, &shown.replace("n2 put k 1@n1 17", ""), &["trace K5"]);
     let newer_is_not_the_same = shown.replace("put k 1@n1", "put k 2@n1");
-    check(SOUND, &newer_is_not_the_same, &["trace K5"]);
+    assert_violations(SOUND, &newer_is_not_the_same, &["trace K5"]);
     let pending = "
         n3 get 1 k n2=1@n1 n3=-
         n2 put k 1@n1 17";
-    check(SOUND, pending, &["trace K5"]);
+    assert_violations(SOUND, pending, &["trace K5"]);
 }
 
 #[test]
-fn k5_what_too_few_hold_is_made_durable_on_w_replicas_first() {
+fn k5_an_underreplicated_version_is_written_back_before_it_is_returned() {
     let skipped = "
         n2 put k 1@n1 17
         n3 get 1 k n3=- n2=1@n1
         n3 write-back 1 k 1@n1 no
         n3 get-done 1 k ok 1@n1 n2";
-    check(SOUND, skipped, &["trace K5"]);
-    check(SOUND, &skipped.replace("n3 write-back 1 k 1@n1 no", ""), &["trace K5"]);
-    check(
-        Settings { write_back: false, ..SOUND },
+    assert_violations(SOUND, skipped, &["trace K5"]);
+    assert_violations(SOUND, &skipped.replace("n3 write-back 1 k 1@n1 no", ""), &["trace K5"]);
+    assert_violations(
+        QuorumSetup { write_back: false, ..SOUND },
         &skipped.replace("n3 write-back 1 k 1@n1 no", ""),
         &[],
     );
     let marked = skipped.replace("1@n1 no", "1@n1 yes");
-    let without = Settings { write_back: false, ..SOUND };
-    check(without, &marked, &["trace K5"]);
+    let without = QuorumSetup { write_back: false, ..SOUND };
+    assert_violations(without, &marked, &["trace K5"]);
     let unacknowledged = marked.replace("ok 1@n1 n2", "failed 1@n1 n2");
-    check(SOUND, &unacknowledged, &[]);
+    assert_violations(SOUND, &unacknowledged, &[]);
     let early = marked.replace("ok 1@n1 n2", "ok 1@n1 n2,n3") + "\nn3 put k 1@n1 17";
-    check(SOUND, &early, &["trace K5"]);
+    assert_violations(SOUND, &early, &["trace K5"]);
     // With W=1 the replying replica alone satisfies the rule, although that is unsafe.
-    check(Settings { r: 1, w: 1, write_back: true, ..SOUND }, &marked, &[]);
+    assert_violations(QuorumSetup { r: 1, w: 1, write_back: true, ..SOUND }, &marked, &[]);
 }
 
 /// With N=5 and R=4, the usual bound of N - R + 1 = 2 holders is too low: a later put reads the
 /// versions of 3 replicas and may miss both.
 #[test]
-fn k5_a_write_back_is_skipped_only_if_every_majority_meets_a_holder() {
-    let settings = Settings { n: 5, r: 4, w: 3, ..SOUND };
+fn k5_a_write_back_is_skipped_only_if_every_majority_includes_a_holder() {
+    let settings = QuorumSetup { n: 5, r: 4, w: 3, ..SOUND };
     let two_of_four = "
         n1 put k 1@n1 17
         n2 put k 1@n1 17
@@ -283,10 +283,10 @@ fn k5_a_write_back_is_skipped_only_if_every_majority_meets_a_holder() {
         n5 get 1 k n1=1@n1 n2=1@n1 n3=0@n1 n4=-
         n5 write-back 1 k 1@n1 no
         n5 get-done 1 k ok 1@n1 n1,n2";
-    check(settings, two_of_four, &["trace K5"]);
+    assert_violations(settings, two_of_four, &["trace K5"]);
     let three_of_four =
         two_of_four.replace("n3=0@n1", "n3=1@n1").replace("n3 put k 0@n1 16", "n3 put k 1@n1 17");
-    check(settings, &three_of_four, &[]);
+    assert_violations(settings, &three_of_four, &[]);
 }
 
 #[test]
@@ -295,25 +295,25 @@ fn k6_a_failed_put_leaves_its_value_nowhere() {
         n1 assign 1 k 1@n1 17
         n1 put-done 1 k failed 1@n1 -
         n2 put k 1@n1 17";
-    check(SOUND, left, &["trace K6"]);
-    check(SOUND, &left.replace("failed 1@n1", "failed -"), &["trace K6"]);
-    check(SOUND, &left.replace(" failed ", " unknown "), &[]);
-    check(SOUND, &left.replace("n2 put k 1@n1", "n2 put k 1@n2"), &[]);
-    check(SOUND, &left.replace("n2 put k", "n2 put j"), &["trace K10"]);
+    assert_violations(SOUND, left, &["trace K6"]);
+    assert_violations(SOUND, &left.replace("failed 1@n1", "failed -"), &["trace K6"]);
+    assert_violations(SOUND, &left.replace(" failed ", " unknown "), &[]);
+    assert_violations(SOUND, &left.replace("n2 put k 1@n1", "n2 put k 1@n2"), &[]);
+    assert_violations(SOUND, &left.replace("n2 put k", "n2 put j"), &["trace K10"]);
     let never_assigned =
         left.replace("n1 assign 1 k 1@n1 17", "").replace("failed 1@n1", "failed -");
-    check(SOUND, &never_assigned, &[]);
+    assert_violations(SOUND, &never_assigned, &[]);
     let other_operation =
         left.replace("failed 1@n1", "failed -").replace("put-done 1", "put-done 2");
-    check(SOUND, &other_operation, &[]);
-    let next_life =
+    assert_violations(SOUND, &other_operation, &[]);
+    let next_incarnation =
         left.replace("failed 1@n1", "failed -").replace("n1 put-done", "n1 restart\nn1 put-done");
-    check(SOUND, &next_life, &[]);
+    assert_violations(SOUND, &next_incarnation, &[]);
 }
 
 #[test]
-fn the_first_breach_is_told_with_its_events_and_the_others_are_counted() {
-    let story = "
+fn the_first_violation_is_reported_with_its_events_and_the_rest_are_counted() {
+    let scenario = "
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2
@@ -321,7 +321,7 @@ fn the_first_breach_is_told_with_its_events_and_the_others_are_counted() {
         n1 put k 2@n1 18
         n1 put-done 2 k ok 2@n1 n1,n3
         n2 put k 1@n1 17";
-    let [violation] = &broken(&traces(SOUND, story))[..] else { panic!() };
+    let [violation] = &find_violations(&parse_scenario(SOUND, scenario))[..] else { panic!() };
     let text =
         format!("{}: {}\n{}", violation.rule, violation.message, violation.evidence.join("\n"));
     insta::assert_snapshot!(text, @"
@@ -333,14 +333,14 @@ fn the_first_breach_is_told_with_its_events_and_the_others_are_counted() {
 }
 
 #[test]
-fn nothing_is_concluded_from_what_a_damaged_trace_does_not_hold() {
-    let story = "
+fn events_missing_from_a_damaged_trace_cause_no_false_positive() {
+    let scenario = "
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n2 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2
         n1 put k 0@n2 16";
-    let texts = texts(SOUND, story);
+    let texts = scenario_traces(SOUND, scenario);
     let check = |n2: Option<&str>, expected: &[&str]| {
         let mut traces = NodeTraces::default();
         for (node, text) in &texts {
@@ -348,7 +348,8 @@ fn nothing_is_concluded_from_what_a_damaged_trace_does_not_hold() {
                 traces.add(node, Ok(text.as_bytes()));
             }
         }
-        let rules: Vec<&str> = broken(&traces).iter().map(|violation| violation.rule).collect();
+        let rules: Vec<&str> =
+            find_violations(&traces).iter().map(|violation| violation.rule).collect();
         assert_eq!(rules, expected, "{n2:?}");
     };
     let whole = texts["n2"].as_str();
@@ -360,28 +361,28 @@ fn nothing_is_concluded_from_what_a_damaged_trace_does_not_hold() {
 }
 
 #[test]
-fn of_nodes_that_still_ran_a_missing_event_means_nothing() {
-    let story = "
+fn a_missing_event_is_no_violation_while_nodes_are_running() {
+    let scenario = "
         n1 assign 1 k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2
         n1 put k 2@n1 18
         n1 put k 1@n1 17";
-    let traces = traces(SOUND, story);
-    assert_eq!(broken(&traces).len(), 2);
-    let [violation] = &traces.check(&Conditions::default())[..] else { panic!() };
+    let traces = parse_scenario(SOUND, scenario);
+    assert_eq!(find_violations(&traces).len(), 2);
+    let [violation] = &traces.check(&TraceConditions::default())[..] else { panic!() };
     assert_eq!(violation.rule, "trace K2");
 }
 
 /// If a node restarts below its last Lamport timestamp, a lower timestamp does not imply an earlier
 /// event.
 #[test]
-fn stamps_that_go_back_order_nothing() {
+fn lamport_timestamps_that_go_back_imply_no_order() {
     let early = "
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2
         n2 put k 1@n1 17";
-    let texts = texts(SOUND, early);
+    let texts = scenario_traces(SOUND, early);
     let last = texts["n1"].lines().last().expect("n1 did something");
     let fields: serde_json::Value = serde_json::from_str(last).expect("a line");
     let mut traces = NodeTraces::default();
@@ -392,23 +393,23 @@ fn stamps_that_go_back_order_nothing() {
         };
         traces.add(node, Ok(back.as_bytes()));
     }
-    assert_eq!(broken(&traces), []);
+    assert_eq!(find_violations(&traces), []);
 }
 
 /// Nodes ignore Lamport timestamps above 2^53, which only a faulty client sends. Beyond that limit,
 /// a lower timestamp does not imply an earlier event.
 #[test]
-fn stamps_that_nodes_do_not_believe_order_nothing() {
+fn lamport_timestamps_beyond_the_limit_imply_no_order() {
     let early = "
         n1 assign 1 k 1@n1 17
         n1 put k 1@n1 17
         n1 put-done 1 k ok 1@n1 n1,n2
         n2 put k 1@n1 17";
-    check(SOUND, early, &["trace K1"]);
+    assert_violations(SOUND, early, &["trace K1"]);
     let mut traces = NodeTraces::default();
-    for (node, text) in texts(SOUND, early) {
+    for (node, text) in scenario_traces(SOUND, early) {
         let pushed = text.replace("\"lamport\":", "\"lamport\":90071992547409930");
         traces.add(node, Ok(pushed.as_bytes()));
     }
-    assert_eq!(broken(&traces), []);
+    assert_eq!(find_violations(&traces), []);
 }

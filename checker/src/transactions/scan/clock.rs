@@ -2,37 +2,37 @@
 
 /// The timestamp state of the line scanner.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Clock {
+pub(super) struct ScanClock {
     /// Whether lines come from a live run, where they may arrive slightly out of time order.
-    pub(super) is_queue: bool,
+    pub(super) is_live: bool,
     /// Whether lines have timestamps; `None` before the first line.
     pub(super) has_times: Option<bool>,
     newest_ns: Option<u64>,
-    told_ns: u64,
+    max_stated_ns: u64,
     /// Completion time of the latest transaction with a known outcome.
-    pub(super) ended_ns: Option<u64>,
+    pub(super) last_completion_ns: Option<u64>,
     pub(super) has_ties: bool,
 }
 
 /// The synthetic interval between two lines of a file without timestamps.
 const STEP_NS: u64 = 1_000;
 
-impl Clock {
+impl ScanClock {
     /// Returns the time of the next line, or `None` if timestamps decrease or only some lines have
     /// one. In EDN, line order is authoritative, so the times are made strictly increasing.
-    pub(super) fn time_ns(&mut self, told_ns: Option<u64>, is_edn: bool) -> Option<u64> {
-        let has_time = told_ns.is_some();
+    pub(super) fn next_time_ns(&mut self, stated_ns: Option<u64>, is_edn: bool) -> Option<u64> {
+        let has_time = stated_ns.is_some();
         if *self.has_times.get_or_insert(has_time) != has_time {
             return None;
         }
         let step_ns = if has_time { u64::from(is_edn) } else { STEP_NS };
-        let told_ns = told_ns.unwrap_or_default();
-        if told_ns < self.told_ns && !self.is_queue {
+        let stated_ns = stated_ns.unwrap_or_default();
+        if stated_ns < self.max_stated_ns && !self.is_live {
             return None;
         }
-        self.told_ns = self.told_ns.max(told_ns);
+        self.max_stated_ns = self.max_stated_ns.max(stated_ns);
         let earliest_ns = self.newest_ns.map_or(0, |newest_ns| newest_ns + step_ns);
-        let time_ns = if self.is_queue { told_ns } else { told_ns.max(earliest_ns) };
+        let time_ns = if self.is_live { stated_ns } else { stated_ns.max(earliest_ns) };
         self.newest_ns = self.newest_ns.max(Some(time_ns));
         Some(time_ns)
     }

@@ -4,10 +4,10 @@
 //! [`formats`](crate::formats) take as well, and understand in the same way; a test damages
 //! files and compares them.
 
-use super::Value;
-use crate::scanner::{self, text_length};
+use super::TxnValue;
+use crate::scanner::{self, json_string_len};
 
-pub(super) struct Cursor<'b> {
+pub(super) struct LineCursor<'b> {
     pub(super) bytes: &'b [u8],
     pub(super) at: usize,
     pub(super) is_edn: bool,
@@ -15,8 +15,8 @@ pub(super) struct Cursor<'b> {
 
 /// A scalar key or value, as written in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Word<'b> {
-    Nothing,
+pub(super) enum ScalarToken<'b> {
+    Null,
     /// A non-negative integer and its digits.
     Number(u64, &'b [u8]),
     /// The contents of a string that has no escapes.
@@ -25,15 +25,15 @@ pub(super) enum Word<'b> {
     Keyword(&'b [u8]),
 }
 
-impl<'b> Cursor<'b> {
-    pub(super) fn new(bytes: &'b [u8], is_edn: bool) -> Cursor<'b> {
-        Cursor { bytes, at: 0, is_edn }
+impl<'b> LineCursor<'b> {
+    pub(super) fn new(bytes: &'b [u8], is_edn: bool) -> LineCursor<'b> {
+        LineCursor { bytes, at: 0, is_edn }
     }
 
     /// Skips whitespace and returns the next byte without consuming it. Commas are whitespace in
     /// EDN.
     #[inline]
-    pub(super) fn next(&mut self) -> Option<u8> {
+    pub(super) fn peek(&mut self) -> Option<u8> {
         loop {
             match *self.bytes.get(self.at)? {
                 b' ' | b'\t' | b'\n' | b'\r' => self.at += 1,
@@ -45,94 +45,97 @@ impl<'b> Cursor<'b> {
 
     #[inline]
     pub(super) fn expect(&mut self, byte: u8) -> Option<()> {
-        (self.next()? == byte).then(|| self.at += 1)
+        (self.peek()? == byte).then(|| self.at += 1)
     }
 
     /// Returns whether the collection has another item, consuming the separator or the closing
     /// bracket.
     #[inline]
     pub(super) fn has_more(&mut self, is_first: bool, close: u8) -> Option<bool> {
-        let byte = self.next()?;
+        let byte = self.peek()?;
         if byte == close {
             self.at += 1;
             return Some(false);
         }
         if !self.is_edn && !is_first {
             self.expect(b',')?;
-            return (self.next()? != close).then_some(true);
+            return (self.peek()? != close).then_some(true);
         }
         Some(true)
     }
 
     /// Returns whether only whitespace remains.
     pub(super) fn is_at_end(&mut self) -> bool {
-        self.next().is_none()
+        self.peek().is_none()
     }
 
     /// Reads one token at the current position with the shared scanner.
     #[inline]
-    fn token<T>(&mut self, read: impl FnOnce(&mut scanner::Cursor<'b>) -> Option<T>) -> Option<T> {
-        let mut cursor = scanner::Cursor::new(self.bytes, self.at);
+    fn token<T>(
+        &mut self,
+        read: impl FnOnce(&mut scanner::ByteCursor<'b>) -> Option<T>,
+    ) -> Option<T> {
+        let mut cursor = scanner::ByteCursor::new(self.bytes, self.at);
         let token = read(&mut cursor)?;
-        self.at = cursor.place();
+        self.at = cursor.position();
         Some(token)
     }
 
     /// Parses a string without escapes, starting just after its opening quote.
     #[inline]
-    fn text(&mut self) -> Option<&'b [u8]> {
-        self.token(scanner::Cursor::text_bytes)
+    fn parse_string(&mut self) -> Option<&'b [u8]> {
+        self.token(scanner::ByteCursor::text_bytes)
     }
 
     /// Parses a symbol, or a keyword whose colon is already consumed.
     #[inline]
-    fn symbol(&mut self) -> Option<&'b [u8]> {
-        self.token(scanner::Cursor::symbol).filter(|_| self.ends_here().is_some())
+    fn parse_symbol(&mut self) -> Option<&'b [u8]> {
+        self.token(scanner::ByteCursor::symbol).filter(|_| self.expect_token_end().is_some())
     }
 
     /// Returns `Some` if the cursor is at a delimiter or the end of the line.
     #[inline]
-    fn ends_here(&self) -> Option<()> {
+    fn expect_token_end(&self) -> Option<()> {
         let next = self.bytes.get(self.at);
         next.is_none_or(|byte| b" ,\t\n\r]}".contains(byte)).then_some(())
     }
 
     /// Parses a field or function name: a string in JSON, a keyword in EDN.
     #[inline]
-    pub(super) fn name(&mut self) -> Option<&'b [u8]> {
+    pub(super) fn parse_name(&mut self) -> Option<&'b [u8]> {
         self.at += 1;
         match (self.bytes[self.at - 1], self.is_edn) {
-            (b'"', false) => self.text(),
-            (b':', true) => self.symbol(),
+            (b'"', false) => self.parse_string(),
+            (b':', true) => self.parse_symbol(),
             _ => None,
         }
     }
 
     /// Parses a non-negative decimal integer.
     #[inline]
-    pub(super) fn number(&mut self) -> Option<u64> {
-        self.token(scanner::Cursor::number).filter(|_| self.ends_here().is_some())
+    pub(super) fn parse_number(&mut self) -> Option<u64> {
+        self.token(scanner::ByteCursor::parse_u64).filter(|_| self.expect_token_end().is_some())
     }
 
     #[inline]
-    pub(super) fn word(&mut self) -> Option<Word<'b>> {
-        Some(match self.next()? {
+    pub(super) fn parse_scalar(&mut self) -> Option<ScalarToken<'b>> {
+        Some(match self.peek()? {
             b'0'..=b'9' => {
                 let begin = self.at;
-                let number = self.number()?;
-                Word::Number(number, &self.bytes[begin..self.at])
+                let number = self.parse_number()?;
+                ScalarToken::Number(number, &self.bytes[begin..self.at])
             }
             b'"' => {
                 self.at += 1;
-                Word::Text(self.text()?)
+                ScalarToken::Text(self.parse_string()?)
             }
             b':' if self.is_edn => {
                 self.at += 1;
-                Word::Keyword(self.symbol()?)
+                ScalarToken::Keyword(self.parse_symbol()?)
             }
             b'n' => {
-                let nothing: &[u8] = if self.is_edn { b"nil" } else { b"null" };
-                (self.symbol()? == nothing).then_some(Word::Nothing)?
+                let null: &[u8] = if self.is_edn { b"nil" } else { b"null" };
+                (self.parse_symbol()? == null).then_some(ScalarToken::Null)?
             }
             _ => return None,
         })
@@ -141,7 +144,7 @@ impl<'b> Cursor<'b> {
     /// Fast path for list elements: parses numbers of up to nine digits, as long as another number
     /// follows. If it parsed any, the cursor is left at an item.
     #[inline]
-    pub(super) fn small_numbers(&mut self, into: &mut Vec<Value>) {
+    pub(super) fn parse_small_numbers(&mut self, into: &mut Vec<TxnValue>) {
         let mut bytes = &self.bytes[self.at..];
         loop {
             let (mut number, mut rest) = (0_u64, bytes);
@@ -162,8 +165,8 @@ impl<'b> Cursor<'b> {
             if !matches!(next, [b'0'..=b'9', ..]) {
                 break;
             }
-            let is_usual = length == 1 || (length > 1 && bytes[0] != b'0');
-            let Some(value) = Value::small(number).filter(|_| is_usual) else { break };
+            let is_canonical = length == 1 || (length > 1 && bytes[0] != b'0');
+            let Some(value) = TxnValue::small(number).filter(|_| is_canonical) else { break };
             into.push(value);
             bytes = next;
         }
@@ -171,8 +174,8 @@ impl<'b> Cursor<'b> {
     }
 
     /// Skips one value of any shape without validating it, and returns its bytes.
-    pub(super) fn skip(&mut self) -> Option<&'b [u8]> {
-        let first = self.next()?;
+    pub(super) fn skip_value(&mut self) -> Option<&'b [u8]> {
+        let first = self.peek()?;
         let begin = self.at;
         if !matches!(first, b'[' | b'{' | b'(' | b'"' | b'#') {
             let ends = |byte: &u8| b" ,\t\n\r]}[{()\"".contains(byte);
@@ -188,7 +191,7 @@ impl<'b> Cursor<'b> {
             match rest[length] {
                 b'[' | b'{' | b'(' => depth += 1,
                 b']' | b'}' | b')' => depth = depth.checked_sub(1)?,
-                b'"' => self.at += text_length(&rest[length..])? - 1,
+                b'"' => self.at += json_string_len(&rest[length..])? - 1,
                 // Give up on EDN character literals and comments, which may contain brackets.
                 _ => return None,
             }

@@ -1,45 +1,45 @@
 //! Tests histories with known isolation levels, each of which has at most one anomaly.
 
-use super::simulated::simulate::{Size, Store, Work, simulate};
+use super::simulated::simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::definition;
+use super::reference;
 use crate::formats::{self, ReadOptions};
-use crate::transactions::data::Transactions;
-use crate::transactions::facts::Facts;
-use crate::transactions::from_history::of_history;
-use crate::transactions::level::Level;
-use crate::transactions::levels::Answers;
+use crate::transactions::data::TxnHistory;
+use crate::transactions::facts::TxnFacts;
+use crate::transactions::from_history::parse_transactions;
+use crate::transactions::level::IsolationLevel;
+use crate::transactions::levels::LevelResults;
 use crate::transactions::scan::scan;
 
 #[derive(Deserialize)]
-struct Known {
+struct KnownIsolationCase {
     name: String,
     holds: Vec<String>,
     breaks: Vec<String>,
     history: Vec<Value>,
 }
 
-fn known() -> Vec<Known> {
+fn load_known_cases() -> Vec<KnownIsolationCase> {
     let lines = include_str!("known_answers.jsonl").lines();
     lines.map(|line| serde_json::from_str(line).expect("a known answer")).collect()
 }
 
-impl Known {
-    fn text(&self) -> String {
+impl KnownIsolationCase {
+    fn history_text(&self) -> String {
         self.history.iter().map(|line| format!("{line}\n")).collect()
     }
 
-    fn check(&self, all: &Transactions, way: &str) {
-        let facts = Facts::of(all).expect("values are unique");
-        let answers = Answers::of(&facts, 1_000_000);
+    fn assert_levels(&self, transactions: &TxnHistory, source: &str) {
+        let facts = TxnFacts::from_history(transactions).expect("values are unique");
+        let answers = LevelResults::from_facts(&facts, 1_000_000);
         for (names, expected) in [(&self.holds, true), (&self.breaks, false)] {
             for name in names {
-                let level: Level = name.parse().expect("a level");
-                assert_eq!(answers.holds(level), Some(expected), "{} {name} {way}", self.name);
-                if all.len() <= definition::MOST {
-                    let defined = definition::holds(all, level);
+                let level: IsolationLevel = name.parse().expect("a level");
+                assert_eq!(answers.holds(level), Some(expected), "{} {name} {source}", self.name);
+                if transactions.len() <= reference::TRANSACTIONS_MAX {
+                    let defined = reference::level_holds(transactions, level);
                     assert_eq!(defined, expected, "{} {name} by definition", self.name);
                 }
             }
@@ -49,24 +49,25 @@ impl Known {
 
 #[test]
 fn every_known_answer_is_found() {
-    for known in known().iter().filter(|known| !known.history.is_empty()) {
-        let text = known.text();
+    for known in load_known_cases().iter().filter(|known| !known.history.is_empty()) {
+        let text = known.history_text();
         let scanned = scan(text.as_bytes(), true).expect("bytes can be read");
-        known.check(&scanned.expect("the usual shape").expect("a history"), "scanned");
+        known.assert_levels(&scanned.expect("the usual shape").expect("a history"), "scanned");
         let import = formats::read(text.as_bytes(), &ReadOptions::default()).expect("a history");
-        let read = of_history(&import.history, true).expect("transactions").expect("a history");
-        known.check(&read, "read");
+        let read =
+            parse_transactions(&import.history, true).expect("transactions").expect("a history");
+        known.assert_levels(&read, "read");
     }
 }
 
 /// Each anomaly violates the same levels when it follows a thousand correct transactions.
 #[test]
 fn every_anomaly_is_found_in_a_long_history() {
-    let size = Size { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
-    let long = simulate(Store::Serial, Work::Append, size, 7);
+    let size = SimulationSize { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
+    let long = simulate(StoreIsolation::Serial, WriteStyle::Append, size, 7);
     let end: Value = serde_json::from_str(long.lines().last().expect("a line")).expect("JSON");
     let end = end["time"].as_u64().expect("a time");
-    for known in known().iter().filter(|known| !known.history.is_empty()) {
+    for known in load_known_cases().iter().filter(|known| !known.history.is_empty()) {
         let mut text = long.clone();
         for line in &known.history {
             let mut line = line.clone();
@@ -78,8 +79,8 @@ fn every_anomaly_is_found_in_a_long_history() {
             }
             text += &format!("{line}\n");
         }
-        let all = scan(text.as_bytes(), true).expect("bytes").expect("the usual shape");
-        known.check(&all.expect("a history"), "planted");
+        let transactions = scan(text.as_bytes(), true).expect("bytes").expect("the usual shape");
+        known.assert_levels(&transactions.expect("a history"), "planted");
     }
 }
 
@@ -93,12 +94,12 @@ fn a_list_to_which_nobody_appended_is_empty() {
         );
         let scanned = scan(lines.as_bytes(), true).expect("bytes can be read");
         let import = formats::read(lines.as_bytes(), &ReadOptions::default()).expect("a history");
-        let read = of_history(&import.history, true);
-        for all in [scanned, read] {
-            let all = all.expect("transactions").expect("a history");
-            let facts = Facts::of(&all).expect("values are unique");
-            let answers = Answers::of(&facts, 1_000);
-            assert_eq!(answers.holds(Level::STRICT_SERIALIZABLE), Some(true), "{seen}");
+        let read = parse_transactions(&import.history, true);
+        for transactions in [scanned, read] {
+            let transactions = transactions.expect("transactions").expect("a history");
+            let facts = TxnFacts::from_history(&transactions).expect("values are unique");
+            let answers = LevelResults::from_facts(&facts, 1_000);
+            assert_eq!(answers.holds(IsolationLevel::STRICT_SERIALIZABLE), Some(true), "{seen}");
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Tests isolation level checking against brute force, known answers and simulated stores.
 
 mod brute_force;
+pub(super) mod cancellation;
 mod cases;
 mod damage;
 mod damaged;
-pub(super) mod definition;
-mod doubled;
-mod histories;
+mod duplicates;
 mod known_answers;
+mod notation;
 mod operations;
 mod random;
+pub(super) mod reference;
 mod sessions;
 mod simulated;
-pub(super) mod stopped;

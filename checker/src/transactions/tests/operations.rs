@@ -4,119 +4,136 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::definition;
-use crate::formats::{EdnValue, ReadOptions, understand};
+use super::reference;
+use crate::check::{AvailableTraces, CheckOptions, CheckResult, check_interpretations_at};
+use crate::formats::{EdnValue, ReadOptions, read_interpretations};
 use crate::history::History;
-use crate::history::operation::{Function, Operation, Outcome};
-use crate::judge::{Judgement, Judging, Traces, judge_interpretations_at};
-use crate::transactions::level::{Isolation, Level, Order};
-use crate::transactions::{Levels, Options, of_operations};
+use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
+use crate::transactions::{IsolationReport, Options, convert_operations};
 use crate::verdict::Verdict::{Invalid, Unknown, Valid};
 
 #[derive(Debug, Clone, Copy)]
-enum Does {
+enum PlainAction {
     Read(Option<u64>),
     Write(u64),
-    Swap(Option<u64>, u64),
+    Cas(Option<u64>, u64),
 }
 
 /// A non-transactional operation for the brute-force oracle.
 #[derive(Debug, Clone, Copy)]
-struct One {
+struct PlainOracleOp {
     process: u64,
     begin: u64,
     /// Completion time, or `None` if the outcome is unknown.
     end: Option<u64>,
     key: usize,
-    does: Does,
+    action: PlainAction,
 }
 
 /// Returns whether the operations outside the bit set `done` have a legal serial order that starts
 /// from the values in `held` and respects `order`.
-fn explained(all: &[One], done: u32, held: [Option<u64>; 2], order: Order) -> bool {
-    let is_done = |place: usize| done >> place & 1 == 1;
-    let is_before = |first: &One, second: &One| {
+fn has_serial_order(
+    ops: &[PlainOracleOp],
+    done: u32,
+    held: [Option<u64>; 2],
+    order: OrderConstraint,
+) -> bool {
+    let is_done = |index: usize| done >> index & 1 == 1;
+    let is_before = |first: &PlainOracleOp, second: &PlainOracleOp| {
         let ended = first.end.is_some_and(|end| end < second.begin);
-        let lost = |one: &One| {
-            let between = first.begin <= one.begin && one.begin < second.begin;
-            one.process == first.process && one.end.is_none() && between
+        let lost = |op: &PlainOracleOp| {
+            let between = first.begin <= op.begin && op.begin < second.begin;
+            op.process == first.process && op.end.is_none() && between
         };
         match order {
-            Order::Free => false,
-            Order::Session => ended && first.process == second.process && !all.iter().any(lost),
-            Order::RealTime => ended,
+            OrderConstraint::Free => false,
+            OrderConstraint::Session => {
+                ended && first.process == second.process && !ops.iter().any(lost)
+            }
+            OrderConstraint::RealTime => ended,
         }
     };
-    (0..all.len()).all(|place| is_done(place) || all[place].end.is_none())
-        || (0..all.len()).any(|place| {
-            let one = &all[place];
+    (0..ops.len()).all(|index| is_done(index) || ops[index].end.is_none())
+        || (0..ops.len()).any(|index| {
+            let op = &ops[index];
             let waits =
-                || (0..all.len()).any(|other| !is_done(other) && is_before(&all[other], one));
-            if is_done(place) || waits() {
+                || (0..ops.len()).any(|other| !is_done(other) && is_before(&ops[other], op));
+            if is_done(index) || waits() {
                 return false;
             }
             let mut after = held;
-            match one.does {
-                Does::Read(seen) if seen != held[one.key] => return false,
-                Does::Swap(expected, _) if expected != held[one.key] => return false,
-                Does::Read(_) => {}
-                Does::Write(new) | Does::Swap(_, new) => after[one.key] = Some(new),
+            match op.action {
+                PlainAction::Read(seen) if seen != held[op.key] => return false,
+                PlainAction::Cas(expected, _) if expected != held[op.key] => return false,
+                PlainAction::Read(_) => {}
+                PlainAction::Write(new) | PlainAction::Cas(_, new) => after[op.key] = Some(new),
             }
-            explained(all, done | 1 << place, after, order)
+            has_serial_order(ops, done | 1 << index, after, order)
         })
 }
 
-fn text_of(value: Option<u64>) -> String {
+fn value_to_json(value: Option<u64>) -> String {
     value.map_or("null".to_owned(), |value| value.to_string())
 }
 
 /// Simulates a store that may return stale values. Returns the history text, in which all
 /// timestamps are distinct, and the same operations for the oracle.
-fn random(seed: u64) -> (String, Vec<One>) {
-    let mut chance = ChaCha8Rng::seed_from_u64(seed);
-    let (mut lines, mut all) = (Vec::new(), Vec::new());
+fn random_history(seed: u64) -> (String, Vec<PlainOracleOp>) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let (mut lines, mut ops) = (Vec::new(), Vec::new());
     let mut versions = [vec![None], vec![None]];
     let mut free_at = [0, 0, 0];
     let mut names = [0, 1, 2_u64];
-    for number in 1..=chance.random_range(3..=6_u64) {
-        let client = chance.random_range(0..3_usize);
+    for number in 1..=rng.random_range(3..=6_u64) {
+        let client = rng.random_range(0..3_usize);
         let process = names[client];
-        let begin = free_at[client] + chance.random_range(1..6);
-        free_at[client] = begin + chance.random_range(0..4);
+        let begin = free_at[client] + rng.random_range(1..6);
+        free_at[client] = begin + rng.random_range(0..4);
         let [begin, end] = [(begin, 0), (free_at[client], 1)]
             .map(|(time, is_end)| 8 * time + 2 * client as u64 + is_end);
-        let key = chance.random_range(0..2_usize);
-        let old = if chance.random_bool(0.4) { 0 } else { versions[key].len() - 1 };
-        let old = versions[key][chance.random_range(old..versions[key].len())];
-        let (f, asked, does) = match chance.random_range(0..10) {
-            0..5 => ("read", "null".to_owned(), Does::Read(old)),
-            5..8 => ("write", number.to_string(), Does::Write(number)),
-            _ => ("cas", format!("[{},{number}]", text_of(old)), Does::Swap(old, number)),
+        let key = rng.random_range(0..2_usize);
+        let old = if rng.random_bool(0.4) { 0 } else { versions[key].len() - 1 };
+        let old = versions[key][rng.random_range(old..versions[key].len())];
+        let (f, argument, action) = match rng.random_range(0..10) {
+            0..5 => ("read", "null".to_owned(), PlainAction::Read(old)),
+            5..8 => ("write", number.to_string(), PlainAction::Write(number)),
+            _ => {
+                ("cas", format!("[{},{number}]", value_to_json(old)), PlainAction::Cas(old, number))
+            }
         };
-        let (kind, mut end_of, mut did, mut error) = match chance.random_range(0..8) {
-            0 => ("info", None, Some(does), ""),
+        let (kind, mut end_of, mut effect, mut error) = match rng.random_range(0..8) {
+            0 => ("info", None, Some(action), ""),
             1 => ("fail", Some(end), None, ""),
-            _ => ("ok", Some(end), Some(does), ""),
+            _ => ("ok", Some(end), Some(action), ""),
         };
-        let seen = match does {
-            Does::Read(seen) if kind == "ok" => text_of(seen),
-            _ => asked.clone(),
+        let seen = match action {
+            PlainAction::Read(seen) if kind == "ok" => value_to_json(seen),
+            _ => argument.clone(),
         };
-        let told;
-        if let (Does::Swap(old, _), "fail", true) = (does, kind, chance.random_bool(0.7)) {
-            told = format!(r#","error":{{"kind":"mismatch","seen":{}}}"#, text_of(old));
-            (error, did, end_of) = (&told, Some(Does::Read(old)), Some(end));
+        let mismatch;
+        if let (PlainAction::Cas(old, _), "fail", true) = (action, kind, rng.random_bool(0.7)) {
+            mismatch = format!(r#","error":{{"kind":"mismatch","seen":{}}}"#, value_to_json(old));
+            (error, effect, end_of) = (&mismatch, Some(PlainAction::Read(old)), Some(end));
         }
-        if let Some(does) = did.filter(|does| kind != "info" || !matches!(does, Does::Read(_))) {
-            all.push(One { process, begin, end: end_of, key, does });
+        if let Some(action) =
+            effect.filter(|action| kind != "info" || !matches!(action, PlainAction::Read(_)))
+        {
+            ops.push(PlainOracleOp { process, begin, end: end_of, key, action });
         } else if kind == "info" {
             // An indeterminate read has no effect but ends the session, like a write that is never
             // read.
-            all.push(One { process, begin, end: None, key, does: Does::Write(99) });
+            ops.push(PlainOracleOp {
+                process,
+                begin,
+                end: None,
+                key,
+                action: PlainAction::Write(99),
+            });
         }
         // After an indeterminate outcome, the client continues with a new process id.
         names[client] += if kind == "info" { 3 } else { 0 };
-        if matches!(does, Does::Write(_) | Does::Swap(..)) && kind != "fail" {
+        if matches!(action, PlainAction::Write(_) | PlainAction::Cas(..)) && kind != "fail" {
             versions[key].push(Some(number));
         }
         let line = |time: u64, kind: &str, value: &str, error: &str| {
@@ -126,43 +143,49 @@ fn random(seed: u64) -> (String, Vec<One>) {
             );
             (time, text)
         };
-        lines.push(line(begin, "invoke", &asked, ""));
+        lines.push(line(begin, "invoke", &argument, ""));
         lines.push(line(end, kind, &seen, error));
     }
     lines.sort();
-    (lines.into_iter().map(|(_, line)| line + "\n").collect(), all)
+    (lines.into_iter().map(|(_, line)| line + "\n").collect(), ops)
 }
 
-fn judged(text: &str, level: Level) -> Judgement {
+fn check_text_at_level(text: &str, level: IsolationLevel) -> CheckResult {
     let options = ReadOptions { initial: EdnValue::parse("nil"), ..ReadOptions::default() };
-    let read = understand(text.as_bytes(), &options, None)
+    let read = read_interpretations(text.as_bytes(), &options, None)
         .unwrap_or_else(|error| panic!("{error}\n{text}"));
-    let judging = Judging::default();
-    judge_interpretations_at(&read.interpretations, Traces::Missing, &judging, Some(level))
+    let check_options = CheckOptions::default();
+    check_interpretations_at(
+        &read.interpretations,
+        AvailableTraces::Missing,
+        &check_options,
+        Some(level),
+    )
 }
 
 #[test]
-fn plain_operations_are_judged_as_all_their_orders_say() {
+fn results_on_plain_operations_agree_with_brute_force() {
     let mut n_invalid = 0;
     for seed in 0..200 {
-        let (text, all) = random(seed);
+        let (text, ops) = random_history(seed);
         let history = History::read(text.as_bytes()).expect("a history");
-        let is_read = |one: &Operation| one.f == Function::Read && one.outcome == Outcome::Ok;
+        let is_read = |one: &Operation| one.f == OpFunction::Read && one.outcome == Outcome::Ok;
         let has_read = history.operations.iter().any(is_read);
-        let transactions = of_operations(&history, true).expect("registers").transactions;
-        let levels = Levels::of(&transactions, &Options::default()).expect("values are unique");
-        for level in Level::all() {
+        let transactions = convert_operations(&history, true).expect("registers").transactions;
+        let levels =
+            IsolationReport::check(&transactions, &Options::default()).expect("values are unique");
+        for level in IsolationLevel::all() {
             let holds = if level.isolation == Isolation::Serializable {
-                explained(&all, 0, [None; 2], level.order)
+                has_serial_order(&ops, 0, [None; 2], level.order)
             } else {
-                definition::holds(&transactions, level)
+                reference::level_holds(&transactions, level)
             };
             assert_eq!(levels.holds(level), Some(holds), "seed {seed}, {level}\n{text}");
             n_invalid += usize::from(!holds);
         }
         for name in ["ser", "sequential", "strong-ser", "causal"] {
             let level = name.parse().expect("a level");
-            let verdict = judged(&text, level).verdict;
+            let verdict = check_text_at_level(&text, level).verdict;
             let holds = levels.holds(level) == Some(true);
             assert_eq!(verdict == Invalid, !holds, "seed {seed}, {level}: {verdict}\n{text}");
             assert!(
@@ -175,20 +198,20 @@ fn plain_operations_are_judged_as_all_their_orders_say() {
 }
 
 /// Builds a history of non-overlapping operations from (process, function, key, argument, result).
-fn story(operations: &[(u64, &str, &str, &str, &str)]) -> String {
-    let lines = (0_u64..).zip(operations).map(|(place, (process, f, key, value, seen))| {
+fn sequential_history(operations: &[(u64, &str, &str, &str, &str)]) -> String {
+    let lines = (0_u64..).zip(operations).map(|(index, (process, f, key, value, seen))| {
         let line = |time: u64, kind: &str, value: &str| {
             format!(
                 "{{\"time\":{time},\"type\":\"{kind}\",\"process\":{process},\"f\":\"{f}\",\"key\":\"{key}\",\"value\":{value}}}\n"
             )
         };
-        line(10 * place, "invoke", value) + &line(10 * place + 5, "ok", seen)
+        line(10 * index, "invoke", value) + &line(10 * index + 5, "ok", seen)
     });
     lines.collect()
 }
 
-fn at(operations: &[(u64, &str, &str, &str, &str)], level: &str) -> Judgement {
-    judged(&story(operations), level.parse().expect("a level"))
+fn check_at_level(operations: &[(u64, &str, &str, &str, &str)], level: &str) -> CheckResult {
+    check_text_at_level(&sequential_history(operations), level.parse().expect("a level"))
 }
 
 /// Each key alone has a sequential order, but no single order explains both keys.
@@ -197,19 +220,19 @@ fn each_key_alone_may_be_sequential_while_all_together_are_not() {
     let write = |process, key| (process, "write", key, "1", "1");
     let read = |process, key, seen| (process, "read", key, "null", seen);
     let stale = [write(0, "x"), read(0, "y", "null"), write(1, "y"), read(1, "x", "null")];
-    assert_eq!(at(&stale, "sequential").verdict, Invalid);
-    assert_eq!(at(&stale[2..], "sequential").verdict, Valid);
-    assert_eq!(at(&stale, "causal").verdict, Valid);
-    assert_eq!(at(&stale, "ser").verdict, Valid);
+    assert_eq!(check_at_level(&stale, "sequential").verdict, Invalid);
+    assert_eq!(check_at_level(&stale[2..], "sequential").verdict, Valid);
+    assert_eq!(check_at_level(&stale, "causal").verdict, Valid);
+    assert_eq!(check_at_level(&stale, "ser").verdict, Valid);
 }
 
 #[test]
 fn a_client_that_misses_its_own_write_breaks_causal_consistency() {
     let missed = [(0, "write", "x", "1", "1"), (0, "read", "x", "null", "null")];
     for (level, verdict) in [("causal", Invalid), ("session-ra", Invalid), ("ser", Valid)] {
-        assert_eq!(at(&missed, level).verdict, verdict, "{level}");
+        assert_eq!(check_at_level(&missed, level).verdict, verdict, "{level}");
     }
-    assert_eq!(at(&missed, "transitive").verdict, Valid);
+    assert_eq!(check_at_level(&missed, "transitive").verdict, Valid);
 }
 
 #[test]
@@ -221,13 +244,13 @@ fn transactions_and_plain_operations_share_their_keys() {
             (1, "read", "y", "null", seen),
         ]
     };
-    assert_eq!(at(&mixed("1"), "session-ser").verdict, Valid);
-    assert_eq!(at(&mixed("null"), "session-ser").verdict, Invalid);
-    assert_eq!(at(&mixed("null"), "ser").verdict, Valid);
+    assert_eq!(check_at_level(&mixed("1"), "session-ser").verdict, Valid);
+    assert_eq!(check_at_level(&mixed("null"), "session-ser").verdict, Invalid);
+    assert_eq!(check_at_level(&mixed("null"), "ser").verdict, Valid);
 }
 
 #[test]
-fn appends_are_those_of_lists() {
+fn plain_appends_are_checked_as_list_appends() {
     let lists = |seen: &'static str| {
         [
             (0, "append", "x", "1", "1"),
@@ -236,15 +259,15 @@ fn appends_are_those_of_lists() {
             (2, "read", "x", "null", seen),
         ]
     };
-    assert_eq!(at(&lists("[1]"), "session-ser").verdict, Valid);
-    assert_eq!(at(&lists("[1]"), "strong-ser").verdict, Invalid);
-    assert_eq!(at(&lists("[1,2]"), "strong-ser").verdict, Valid);
-    assert_eq!(at(&lists("[2]"), "session-ser").verdict, Invalid);
+    assert_eq!(check_at_level(&lists("[1]"), "session-ser").verdict, Valid);
+    assert_eq!(check_at_level(&lists("[1]"), "strong-ser").verdict, Invalid);
+    assert_eq!(check_at_level(&lists("[1,2]"), "strong-ser").verdict, Valid);
+    assert_eq!(check_at_level(&lists("[2]"), "session-ser").verdict, Invalid);
 }
 
 /// A string value does not reveal which appends produced it.
 #[test]
-fn appended_text_is_judged_only_if_it_is_linearizable() {
+fn string_appends_are_decided_only_through_linearizability() {
     let texts = |seen: &'static str| {
         [
             (0, "append", "x", "\"a\"", "\"a\""),
@@ -253,33 +276,33 @@ fn appended_text_is_judged_only_if_it_is_linearizable() {
         ]
     };
     for (level, stale) in [("sequential", Unknown), ("strong-ser", Invalid)] {
-        assert_eq!(at(&texts("\"ab\""), level).verdict, Valid, "{level}");
-        assert_eq!(at(&texts("\"a\""), level).verdict, stale, "{level}");
+        assert_eq!(check_at_level(&texts("\"ab\""), level).verdict, Valid, "{level}");
+        assert_eq!(check_at_level(&texts("\"a\""), level).verdict, stale, "{level}");
     }
 }
 
 /// Two writes of 1 make the read ambiguous, but a linearizable history satisfies every level.
 #[test]
-fn values_that_return_do_not_hide_a_level_that_holds() {
+fn repeated_values_do_not_hide_a_level_that_holds() {
     let write = |value| (0, "write", "x", value, value);
     let returned = [write("1"), write("2"), write("1"), (1, "read", "x", "null", "1")];
     for level in ["sequential", "causal", "si", "strong-ser"] {
-        assert_eq!(at(&returned, level).verdict, Valid, "{level}");
+        assert_eq!(check_at_level(&returned, level).verdict, Valid, "{level}");
     }
 }
 
 /// Objects such as queues have a sequential model but no isolation levels.
 #[test]
-fn what_has_no_level_is_unknown_by_name() {
+fn an_object_without_isolation_levels_is_named_in_an_unknown_verdict() {
     for (f, value, seen, name) in [
         ("enqueue", "1", "1", "queue"),
         ("acquire", "null", "null", "lock"),
         ("inc", "1", "1", "counter"),
         ("frobnicate", "1", "1", "`frobnicate`"),
     ] {
-        let judgement = at(&[(0, f, "x", value, seen)], "si");
-        assert_eq!(judgement.verdict, Unknown, "{f}");
-        let message = &judgement.decisive().expect("a finding").message;
+        let result = check_at_level(&[(0, f, "x", value, seen)], "si");
+        assert_eq!(result.verdict, Unknown, "{f}");
+        let message = &result.decisive_finding().expect("a finding").message;
         assert!(message.contains(name), "{message}");
     }
 }

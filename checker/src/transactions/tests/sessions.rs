@@ -4,46 +4,49 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::definition;
-use super::histories::{add, history};
-use crate::transactions::data::{Builder, Ended, Outcome, Transactions};
-use crate::transactions::level::{Isolation, Level, Order};
-use crate::transactions::{Levels, Options, replay};
+use super::notation::{add_micro_op, parse_transactions};
+use super::reference;
+use crate::transactions::data::{Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder};
+use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
+use crate::transactions::{IsolationReport, Options, replay};
 
-fn holds(all: &Transactions, level: &str) -> bool {
-    let level: Level = level.parse().expect("a level");
-    let judged = Levels::of(all, &Options::default()).expect("values are unique").holds(level);
-    assert_eq!(judged, Some(definition::holds(all, level)));
-    judged == Some(true)
+fn level_holds(transactions: &TxnHistory, level: &str) -> bool {
+    let level: IsolationLevel = level.parse().expect("a level");
+    let result = IsolationReport::check(transactions, &Options::default())
+        .expect("values are unique")
+        .holds(level);
+    assert_eq!(result, Some(reference::level_holds(transactions, level)));
+    result == Some(true)
 }
 
 #[test]
-fn a_client_that_lost_an_answer_goes_on_as_another_one() {
+fn an_indeterminate_outcome_starts_a_new_session() {
     let lines = |outcome: &str| {
         let unknown = format!("1 5-6 {outcome}: w y 1");
-        history(&["1 1-2 ok: w x 1", &unknown, "1 7-8 ok: r x"])
+        parse_transactions(&["1 1-2 ok: w x 1", &unknown, "1 7-8 ok: r x"])
     };
-    assert!(!holds(&lines("ok"), "session-ser"));
-    assert!(!holds(&lines("fail"), "session-ser"));
-    assert!(holds(&lines("unknown"), "session-ser"));
-    assert!(!holds(&lines("unknown"), "strong-ser"));
+    assert!(!level_holds(&lines("ok"), "session-ser"));
+    assert!(!level_holds(&lines("fail"), "session-ser"));
+    assert!(level_holds(&lines("unknown"), "session-ser"));
+    assert!(!level_holds(&lines("unknown"), "strong-ser"));
 }
 
 #[test]
-fn what_a_client_does_at_once_has_no_order() {
-    let lines = |begin: u64| history(&["1 1-5 ok: w x 1", &format!("1 {begin}-9 ok: r x")]);
-    assert!(holds(&lines(4), "session-ser"));
-    assert!(!holds(&lines(6), "session-ser"));
+fn concurrent_transactions_of_one_client_are_unordered() {
+    let lines =
+        |begin: u64| parse_transactions(&["1 1-5 ok: w x 1", &format!("1 {begin}-9 ok: r x")]);
+    assert!(level_holds(&lines(4), "session-ser"));
+    assert!(!level_holds(&lines(6), "session-ser"));
     // An invocation at the very time of the previous completion still follows it.
-    assert!(!holds(&lines(5), "session-ser"));
+    assert!(!level_holds(&lines(5), "session-ser"));
 }
 
 /// Returns whether `first` precedes `second` in session order, computed independently of the
 /// checker.
-fn is_before(all: &Transactions, first: usize, second: usize) -> bool {
-    let [one, other] = [first, second].map(|place| &all.transactions[place]);
-    let lost = |place: usize| {
-        let between = &all.transactions[place];
+fn precedes_in_session(transactions: &TxnHistory, first: usize, second: usize) -> bool {
+    let [one, other] = [first, second].map(|index| &transactions.transactions[index]);
+    let lost = |index: usize| {
+        let between = &transactions.transactions[index];
         between.process == one.process && between.outcome == Outcome::Unknown
     };
     one.process == other.process
@@ -54,69 +57,74 @@ fn is_before(all: &Transactions, first: usize, second: usize) -> bool {
 
 /// Generates a history whose clients overlap their transactions and continue after indeterminate
 /// outcomes.
-fn random(seed: u64) -> (Transactions, String) {
-    let mut chance = ChaCha8Rng::seed_from_u64(seed);
-    let mut builder = Builder::new(0);
-    builder.begins_empty();
-    let is_list = chance.random_bool(0.5);
+fn random_history(seed: u64) -> (TxnHistory, String) {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    let mut builder = TxnHistoryBuilder::new(0);
+    builder.assume_empty_start();
+    let is_list = rng.random_bool(0.5);
     let mut versions = [vec![], vec![]];
     let mut text = String::new();
     let mut begin = 0;
-    for number in 1..=chance.random_range(3..=6_u64) {
-        begin += chance.random_range(0..4);
-        let end = begin + chance.random_range(0..8);
-        let process = chance.random_range(0..2);
-        let outcome = if chance.random_bool(0.15) { Outcome::Unknown } else { Outcome::Ok };
+    for number in 1..=rng.random_range(3..=6_u64) {
+        begin += rng.random_range(0..4);
+        let end = begin + rng.random_range(0..8);
+        let process = rng.random_range(0..2);
+        let outcome = if rng.random_bool(0.15) { Outcome::Unknown } else { Outcome::Ok };
         let mut parts = Vec::new();
         for (key, versions) in ["x", "y"].into_iter().zip(&mut versions) {
-            if chance.random_bool(0.4) && outcome == Outcome::Ok {
-                let seen = chance.random_range(0..=versions.len());
+            if rng.random_bool(0.4) && outcome == Outcome::Ok {
+                let seen = rng.random_range(0..=versions.len());
                 let seen: Vec<String> = versions[..seen].to_vec();
                 let last = seen.last().cloned().unwrap_or_default();
                 parts.push(format!(
                     "r {key} {}",
                     if is_list { format!(",{}", seen.join(",")) } else { last }
                 ));
-            } else if chance.random_bool(0.5) {
+            } else if rng.random_bool(0.5) {
                 parts.push(format!("{} {key} {number}", if is_list { "a" } else { "w" }));
                 versions.push(number.to_string());
             }
         }
-        parts.iter().for_each(|part| add(&mut builder, part));
+        parts.iter().for_each(|part| add_micro_op(&mut builder, part));
         text += &format!("{process} {begin}-{end} {outcome:?}: {}\n", parts.join("; "));
         let (invoked_ns, returned_ns) = (begin, end);
-        builder.end(Ended { process, invoked_ns, returned_ns, lines: [0, 0], outcome });
+        builder.end(TxnCompletion { process, invoked_ns, returned_ns, lines: [0, 0], outcome });
     }
     (builder.finish().expect("a history"), text)
 }
 
 #[test]
-fn sessions_are_what_their_definition_says() {
+fn session_levels_agree_with_their_definitions() {
     let mut n_broken = 0;
     for seed in 0..400 {
-        let (all, text) = random(seed);
-        let levels = Levels::of(&all, &Options::default()).expect("values are unique");
+        let (transactions, text) = random_history(seed);
+        let levels =
+            IsolationReport::check(&transactions, &Options::default()).expect("values are unique");
         for isolation in Isolation::DISTINCT {
-            for order in Order::ALL {
-                let level = Level { isolation, order };
-                let defined = definition::holds(&all, level);
+            for order in OrderConstraint::ALL {
+                let level = IsolationLevel { isolation, order };
+                let defined = reference::level_holds(&transactions, level);
                 assert_eq!(levels.holds(level), Some(defined), "seed {seed}, {level}\n{text}");
-                n_broken += usize::from(!defined && order == Order::Session);
+                n_broken += usize::from(!defined && order == OrderConstraint::Session);
             }
         }
         for proof in levels.proofs() {
-            let proved = replay(&all, &proof);
+            let proved = replay(&transactions, &proof);
             let is_known =
                 proved.as_ref().is_ok_and(|&(level, holds)| levels.holds(level) == Some(holds));
             assert!(is_known, "seed {seed}: {proof:?}, {proved:?}\n{text}");
         }
         // The brute-force definition trusts the session numbers, so verify them separately.
-        for second in 0..all.len() {
+        for second in 0..transactions.len() {
             for first in 0..second {
-                let [one, other] = [first, second].map(|place| &all.transactions[place]);
-                let same = all.sessions[first] == all.sessions[second];
+                let [one, other] = [first, second].map(|index| &transactions.transactions[index]);
+                let same = transactions.sessions[first] == transactions.sessions[second];
                 let is_in_order = same && one.returned_ns <= other.invoked_ns;
-                assert_eq!(is_in_order, is_before(&all, first, second), "seed {seed}\n{text}");
+                assert_eq!(
+                    is_in_order,
+                    precedes_in_session(&transactions, first, second),
+                    "seed {seed}\n{text}"
+                );
             }
         }
     }

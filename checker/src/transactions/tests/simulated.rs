@@ -4,26 +4,31 @@
 #[path = "../../../benches/transactions/simulate.rs"]
 pub(super) mod simulate;
 
-use simulate::{Size, Store, Work, simulate};
+use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
 
-use crate::transactions::level::Level;
-use crate::transactions::{Levels, Options, replay, scan};
+use crate::transactions::level::IsolationLevel;
+use crate::transactions::{IsolationReport, Options, replay, scan};
 
-const SIZE: Size = Size { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
+const SIZE: SimulationSize =
+    SimulationSize { transactions: 1_000, clients: 20, keys: 10, writes_per_key: 64 };
 
-fn levels(lines: &str) -> Levels {
+fn check_levels(lines: &str) -> IsolationReport {
     let all = scan(lines.as_bytes(), true).expect("bytes can be read");
-    Levels::of(&all.expect("the usual shape").expect("a history"), &Options::default())
+    IsolationReport::check(&all.expect("the usual shape").expect("a history"), &Options::default())
         .expect("values are unique")
 }
 
 #[test]
-fn a_store_keeps_its_level() {
-    for work in [Work::Append, Work::Write, Work::Update] {
+fn a_simulated_store_satisfies_its_isolation_level() {
+    for work in [WriteStyle::Append, WriteStyle::Write, WriteStyle::Update] {
         for seed in 0..8 {
-            let serial = levels(&simulate(Store::Serial, work, SIZE, seed));
-            assert_eq!(serial.strongest, [Level::STRICT_SERIALIZABLE], "{work:?}, seed {seed}");
-            let snapshot = levels(&simulate(Store::Snapshot, work, SIZE, seed));
+            let serial = check_levels(&simulate(StoreIsolation::Serial, work, SIZE, seed));
+            assert_eq!(
+                serial.strongest,
+                [IsolationLevel::STRICT_SERIALIZABLE],
+                "{work:?}, seed {seed}"
+            );
+            let snapshot = check_levels(&simulate(StoreIsolation::Snapshot, work, SIZE, seed));
             let level = "strong-si".parse().expect("a level");
             assert_eq!(snapshot.holds(level), Some(true), "{work:?}, seed {seed}");
         }
@@ -31,7 +36,7 @@ fn a_store_keeps_its_level() {
 }
 
 /// Smaller size for histories with repeated values, which take longer to check.
-const SHORT: Size = Size { transactions: 300, ..SIZE };
+const SHORT: SimulationSize = SimulationSize { transactions: 300, ..SIZE };
 
 /// Reduces every value modulo `n_values`, so that values repeat.
 fn with_few_values(lines: &str, n_values: u32) -> String {
@@ -51,7 +56,7 @@ fn with_few_values(lines: &str, n_values: u32) -> String {
 }
 
 /// Asserts that every proof in `levels` replays against the history.
-fn assert_proved(levels: &Levels, lines: &str) {
+fn assert_proofs_replay(levels: &IsolationReport, lines: &str) {
     let all = scan(lines.as_bytes(), true).expect("bytes").expect("a shape").expect("a history");
     for proof in levels.proofs() {
         let replayed = replay(&all, &proof);
@@ -60,25 +65,31 @@ fn assert_proved(levels: &Levels, lines: &str) {
 }
 
 #[test]
-fn a_store_keeps_its_level_with_values_that_return() {
-    let few = Size { transactions: 60, clients: 8, ..SIZE };
+fn a_simulated_store_satisfies_its_level_with_repeated_values() {
+    let few = SimulationSize { transactions: 60, clients: 8, ..SIZE };
     for (seed, n_values) in (0..).zip([2, 3, 5, 20]) {
-        let lines = with_few_values(&simulate(Store::Serial, Work::Write, SHORT, seed), n_values);
-        let serial = levels(&lines);
-        assert_eq!(serial.strongest, [Level::STRICT_SERIALIZABLE], "seed {seed}");
-        assert_proved(&serial, &lines);
-        let lines = with_few_values(&simulate(Store::Snapshot, Work::Write, few, seed), n_values);
-        let snapshot = levels(&lines);
+        let lines = with_few_values(
+            &simulate(StoreIsolation::Serial, WriteStyle::Write, SHORT, seed),
+            n_values,
+        );
+        let serial = check_levels(&lines);
+        assert_eq!(serial.strongest, [IsolationLevel::STRICT_SERIALIZABLE], "seed {seed}");
+        assert_proofs_replay(&serial, &lines);
+        let lines = with_few_values(
+            &simulate(StoreIsolation::Snapshot, WriteStyle::Write, few, seed),
+            n_values,
+        );
+        let snapshot = check_levels(&lines);
         let level = "strong-si".parse().expect("a level");
         assert_eq!(snapshot.holds(level), Some(true), "seed {seed}");
-        assert_proved(&snapshot, &lines);
+        assert_proofs_replay(&snapshot, &lines);
     }
 }
 
 /// Adds a register that is written twice in mid-history and then returns its first value.
 #[test]
 #[ignore = "a very large input"]
-fn one_old_value_is_found_among_values_that_return() {
+fn one_stale_read_is_found_among_repeated_values() {
     let alone = |time: u64, step: &str| {
         let line = |time: u64, kind: &str| {
             format!(r#"{{"time":{time},"type":"{kind}","process":900,"f":"txn","value":[{step}]}}"#)
@@ -86,7 +97,8 @@ fn one_old_value_is_found_among_values_that_return() {
         [(time, line(time, "invoke")), (time + 1, line(time + 1, "ok"))]
     };
     for seed in 0..2 {
-        let lines = with_few_values(&simulate(Store::Serial, Work::Write, SHORT, seed), 4);
+        let lines =
+            with_few_values(&simulate(StoreIsolation::Serial, WriteStyle::Write, SHORT, seed), 4);
         let mut events: Vec<(u64, String)> = lines
             .lines()
             .map(|line| {
@@ -100,18 +112,19 @@ fn one_old_value_is_found_among_values_that_return() {
         events.extend(alone(half + 100_000, r#"["r","z",1]"#));
         events.sort_by_key(|(time, _)| *time);
         let lines: String = events.into_iter().map(|(_, line)| line + "\n").collect();
-        let levels = levels(&lines);
-        assert_eq!(levels.holds(Level::STRICT_SERIALIZABLE), Some(false), "seed {seed}");
-        let violation = levels.violation_of(Level::STRICT_SERIALIZABLE).expect("a reason");
+        let levels = check_levels(&lines);
+        assert_eq!(levels.holds(IsolationLevel::STRICT_SERIALIZABLE), Some(false), "seed {seed}");
+        let violation = levels.violation_of(IsolationLevel::STRICT_SERIALIZABLE).expect("a reason");
         assert!(violation.transactions.len() <= 3, "{violation:?}");
-        assert_proved(&levels, &lines);
+        assert_proofs_replay(&levels, &lines);
     }
 }
 
 #[test]
 fn snapshots_show_write_skew_sooner_or_later() {
     let is_skewed = |seed| {
-        let levels = levels(&simulate(Store::Snapshot, Work::Append, SIZE, seed));
+        let levels =
+            check_levels(&simulate(StoreIsolation::Snapshot, WriteStyle::Append, SIZE, seed));
         levels.holds("ser".parse().expect("a level")) == Some(false)
     };
     assert!((0..8).filter(|&seed| is_skewed(seed)).count() >= 6);
@@ -121,18 +134,18 @@ fn snapshots_show_write_skew_sooner_or_later() {
 #[test]
 fn one_lost_element_is_found() {
     for seed in 0..8 {
-        let lines = simulate(Store::Serial, Work::Append, SIZE, seed);
+        let lines = simulate(StoreIsolation::Serial, WriteStyle::Append, SIZE, seed);
         let half = lines.len() / 2;
-        let (begin, end) = first_element(&lines[half..]).expect("a long list");
+        let (begin, end) = find_first_element(&lines[half..]).expect("a long list");
         let cut = format!("{}{}", &lines[..half + begin], &lines[half + end..]);
-        let levels = levels(&cut);
-        assert_eq!(levels.holds(Level::STRICT_SERIALIZABLE), Some(false), "seed {seed}");
+        let levels = check_levels(&cut);
+        assert_eq!(levels.holds(IsolationLevel::STRICT_SERIALIZABLE), Some(false), "seed {seed}");
         assert!(levels.violations[0].transactions.len() <= 5, "{:?}", levels.violations);
     }
 }
 
 /// Returns the byte range of the first element and its comma in a read of three or more elements.
-fn first_element(lines: &str) -> Option<(usize, usize)> {
+fn find_first_element(lines: &str) -> Option<(usize, usize)> {
     lines.match_indices("\"r\",").find_map(|(at, _)| {
         let end = at + lines[at..].find(']')?;
         let begin = at + lines[at..end].find(",[")? + 2;

@@ -4,10 +4,10 @@
 //! it is good. [`BayesianBisection`] weighs both and picks the next revision, without any I/O.
 //! [`BuildWorktree`] checks out and builds revisions in a separate git worktree.
 
-mod play;
+mod driver;
 mod search;
-mod tree;
+mod worktree;
 
-pub(crate) use self::play::{Bisected, Options, play};
-use self::search::{Next, Search};
-use self::tree::{Built, Revision, Tree};
+pub(crate) use self::driver::{BisectOptions, BisectOutcome, run_bisection};
+use self::search::{BayesianBisection, BisectAction};
+use self::worktree::{BuildOutcome, BuildWorktree, GitRevision};

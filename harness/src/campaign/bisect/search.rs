@@ -14,12 +14,12 @@ use std::ops::RangeInclusive;
 pub(super) const CERTAINTY: f64 = 0.995;
 
 /// Weight of the information gain of the revision that is already built.
-const AT_HAND: f64 = 3.0;
+const BUILT_REVISION_WEIGHT: f64 = 3.0;
 
 /// State of a bisection. Index 0 is the first revision after the good one, and the last index is
 /// the bad one.
 #[derive(Debug, Clone)]
-pub(super) struct Search {
+pub(super) struct BayesianBisection {
     /// Number of runs without the violation, per revision.
     clean: Vec<u32>,
     hits: u32,
@@ -31,7 +31,7 @@ pub(super) struct Search {
 
 /// The next action of a bisection.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Next {
+pub(super) enum BisectAction {
     /// Run the revision with this index.
     Run(usize),
     /// The first bad revision is in this range, with this probability. No run can narrow it
@@ -39,14 +39,19 @@ pub(super) enum Next {
     Found(RangeInclusive<usize>, f64),
 }
 
-impl Search {
+impl BayesianBisection {
     /// Starts a search over `n_revisions` revisions, of which the last is bad.
-    pub(super) fn new(revisions: usize) -> Search {
-        Search { clean: vec![0; revisions], hits: 0, bad: revisions - 1, skipped: BTreeSet::new() }
+    pub(super) fn new(n_revisions: usize) -> BayesianBisection {
+        BayesianBisection {
+            clean: vec![0; n_revisions],
+            hits: 0,
+            bad: n_revisions - 1,
+            skipped: BTreeSet::new(),
+        }
     }
 
     /// Records whether a run of `revision` reproduced the violation.
-    pub(super) fn take(&mut self, revision: usize, is_hit: bool) {
+    pub(super) fn record_run(&mut self, revision: usize, is_hit: bool) {
         if is_hit {
             self.hits += 1;
             self.bad = self.bad.min(revision);
@@ -62,77 +67,80 @@ impl Search {
 
     /// Returns the next revision to run, or the result. `built` is the revision that is currently
     /// built.
-    pub(super) fn next(&self, at_hand: Option<usize>) -> Next {
-        let first_bad = self.first_bad();
+    pub(super) fn next_action(&self, built: Option<usize>) -> BisectAction {
+        let first_bad = self.posterior();
         // Skipped revisions cannot be told apart from the next testable one, so group them with it.
         let (mut from, mut groups) = (0, Vec::new());
-        for place in (0..=self.bad).filter(|place| !self.skipped.contains(place)) {
-            groups.push((from..=place, first_bad[from..=place].iter().sum::<f64>()));
-            from = place + 1;
+        for index in (0..=self.bad).filter(|index| !self.skipped.contains(index)) {
+            groups.push((from..=index, first_bad[from..=index].iter().sum::<f64>()));
+            from = index + 1;
         }
         let likeliest = groups.iter().max_by(|(_, one), (_, other)| one.total_cmp(other));
-        if let Some((group, chance)) = likeliest.filter(|(_, chance)| *chance >= CERTAINTY) {
-            return Next::Found(group.clone(), *chance);
+        if let Some((group, probability)) =
+            likeliest.filter(|(_, probability)| *probability >= CERTAINTY)
+        {
+            return BisectAction::Found(group.clone(), *probability);
         }
-        let rate = self.rate();
-        let mut is_bad = 0.0;
+        let rate = self.failure_rate();
+        let mut p_bad = 0.0;
         let mut best = (0.0, self.bad);
-        for (group, chance) in &groups {
-            is_bad += chance;
-            let place = *group.end();
-            let worth = if at_hand == Some(place) { AT_HAND } else { 1.0 };
-            let gain = worth * (bits(rate * is_bad) - is_bad * bits(rate));
+        for (group, probability) in &groups {
+            p_bad += probability;
+            let index = *group.end();
+            let weight = if built == Some(index) { BUILT_REVISION_WEIGHT } else { 1.0 };
+            let gain = weight * (binary_entropy(rate * p_bad) - p_bad * binary_entropy(rate));
             if gain > best.0 {
-                best = (gain, place);
+                best = (gain, index);
             }
         }
-        Next::Run(best.1)
+        BisectAction::Run(best.1)
     }
 
     /// Returns each revision's probability of being the first bad one.
-    fn first_bad(&self) -> Vec<f64> {
+    fn posterior(&self) -> Vec<f64> {
         // Number of clean runs on bad revisions, assuming that the current candidate is the first
         // bad one.
         let mut clean: u32 = self.clean.iter().sum();
         let ln_factorials = ln_factorials(self.hits + clean + 1);
         // The Beta function: the likelihood of the hits and clean runs under a uniform prior on the
         // rate.
-        let ln_chance = |clean: u32| {
+        let ln_likelihood = |clean: u32| {
             let ln_factorial = |number: u32| ln_factorials[number as usize];
             ln_factorial(self.hits) + ln_factorial(clean) - ln_factorial(self.hits + clean + 1)
         };
         let mut weights = vec![f64::NEG_INFINITY; self.clean.len()];
         for (weight, own) in weights.iter_mut().zip(&self.clean).take(self.bad + 1) {
-            *weight = ln_chance(clean);
+            *weight = ln_likelihood(clean);
             clean -= own;
         }
-        let most = weights.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        let weights: Vec<f64> = weights.iter().map(|weight| (weight - most).exp()).collect();
+        let ln_max = weights.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        let weights: Vec<f64> = weights.iter().map(|weight| (weight - ln_max).exp()).collect();
         let sum: f64 = weights.iter().sum();
         weights.into_iter().map(|weight| weight / sum).collect()
     }
 
     /// Estimates the failure rate from the revisions that are known to be bad.
-    fn rate(&self) -> f64 {
+    fn failure_rate(&self) -> f64 {
         let clean: u32 = self.clean[self.bad..].iter().sum();
         (f64::from(self.hits) + 0.5) / (f64::from(self.hits + clean) + 1.0)
     }
 }
 
 /// Returns ln(n!) for each n from 0 to `max`.
-fn ln_factorials(most: u32) -> Vec<f64> {
+fn ln_factorials(max: u32) -> Vec<f64> {
     let mut sum = 0.0;
     let next = |number: u32| {
         sum += f64::from(number.max(1)).ln();
         sum
     };
-    (0..=most).map(next).collect()
+    (0..=max).map(next).collect()
 }
 
 /// Returns the binary entropy of `probability`, in bits.
-fn bits(chance: f64) -> f64 {
-    let part = |chance: f64| if chance > 0.0 { -chance * chance.log2() } else { 0.0 };
-    part(chance) + part(1.0 - chance)
+fn binary_entropy(probability: f64) -> f64 {
+    let part =
+        |probability: f64| if probability > 0.0 { -probability * probability.log2() } else { 0.0 };
+    part(probability) + part(1.0 - probability)
 }
 
 #[cfg(test)]
@@ -143,45 +151,46 @@ mod tests {
     use super::*;
 
     /// Simulates a bisection and returns the number of runs, the number of builds and the result.
-    fn search(
+    fn simulate_bisection(
         rng: &mut ChaCha8Rng,
         (revisions, first_bad): (usize, usize),
         rate: f64,
         skipped: &[usize],
     ) -> (u32, u32, RangeInclusive<usize>) {
-        let (mut search, mut at_hand, mut runs, mut builds) = (Search::new(revisions), None, 0, 0);
+        let (mut search, mut built, mut runs, mut builds) =
+            (BayesianBisection::new(revisions), None, 0, 0);
         while search.hits < 2 {
             runs += 1;
-            search.take(revisions - 1, rng.random_bool(rate));
+            search.record_run(revisions - 1, rng.random_bool(rate));
         }
         loop {
-            match search.next(at_hand) {
-                Next::Found(found, certainty) => {
+            match search.next_action(built) {
+                BisectAction::Found(found, certainty) => {
                     assert!(certainty >= CERTAINTY);
                     return (runs, builds, found);
                 }
-                Next::Run(place) => {
-                    builds += u32::from(at_hand != Some(place));
-                    if skipped.contains(&place) {
-                        search.skip(place);
+                BisectAction::Run(index) => {
+                    builds += u32::from(built != Some(index));
+                    if skipped.contains(&index) {
+                        search.skip(index);
                         continue;
                     }
-                    at_hand = Some(place);
+                    built = Some(index);
                     runs += 1;
-                    search.take(place, place >= first_bad && rng.random_bool(rate));
+                    search.record_run(index, index >= first_bad && rng.random_bool(rate));
                 }
             }
         }
     }
 
     #[test]
-    fn the_first_bad_revision_is_found_as_surely_as_is_said() {
+    fn the_first_bad_revision_is_found_with_the_stated_certainty() {
         let mut rng = ChaCha8Rng::seed_from_u64(5);
         for (rate, runs_max, builds_max) in [(1.0, 30, 15), (0.5, 50, 25), (0.2, 140, 40)] {
             let (mut all, mut builds, mut right) = (Vec::new(), Vec::new(), 0);
             for _ in 0..100 {
                 let first_bad = rng.random_range(0..64);
-                let found = search(&mut rng, (64, first_bad), rate, &[]);
+                let found = simulate_bisection(&mut rng, (64, first_bad), rate, &[]);
                 right += u32::from(found.2 == (first_bad..=first_bad));
                 all.push(found.0);
                 builds.push(found.1);
@@ -197,9 +206,9 @@ mod tests {
     #[test]
     fn revisions_that_do_not_build_are_named_with_the_next_one() {
         let mut rng = ChaCha8Rng::seed_from_u64(6);
-        let (_, _, found) = search(&mut rng, (16, 7), 0.9, &[6, 7, 12]);
+        let (_, _, found) = simulate_bisection(&mut rng, (16, 7), 0.9, &[6, 7, 12]);
         assert_eq!(found, 6..=8);
-        let (_, _, alone) = search(&mut rng, (1, 0), 0.9, &[]);
+        let (_, _, alone) = simulate_bisection(&mut rng, (1, 0), 0.9, &[]);
         assert_eq!(alone, 0..=0);
     }
 }

@@ -11,19 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::Value;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::{Operation, Outcome};
-use squall_checker::judge::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
-use super::measured::ms;
+use super::measurements::ns_to_ms;
 
 /// Number of windows into which the fault phase is split for the availability chart.
 const WINDOWS: u64 = 60;
 
 /// Latency quantiles and mean of successful operations, corrected for coordinated omission.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct Tail {
+pub(crate) struct CorrectedLatency {
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) p999_ms: f64,
@@ -32,7 +32,7 @@ pub(crate) struct Tail {
 
 /// The numbers of successful and scheduled operations in one category.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub(crate) struct Share {
+pub(crate) struct SuccessCount {
     /// The category: a phase of the run, or the contacted node's side of a fault.
     pub(crate) of: String,
     pub(crate) ok: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Share {
 
 /// Availability during one window of the fault phase.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(crate) struct Window {
+pub(crate) struct AvailabilityWindow {
     /// Share of the scheduled reads that succeeded; `None` if none were scheduled.
     pub(crate) reads: Option<f64>,
     pub(crate) writes: Option<f64>,
@@ -51,7 +51,7 @@ pub(crate) struct Window {
 
 /// How much of the fault phase the nodes were running and reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct Uptime {
+pub(crate) struct NodeUptime {
     /// Share of the time in which a client's coordinator was running.
     pub(crate) coordinator: f64,
     /// Share of the time in which a running coordinator could reach a given replica.
@@ -64,19 +64,19 @@ pub(crate) struct Uptime {
 
 /// The client operations of a history, each weighted by the scheduled operations that it
 /// represents.
-pub(super) struct Load<'a> {
+pub(super) struct ScheduledLoad<'a> {
     history: &'a History,
     timeline: Timeline,
     nodes: Vec<String>,
     /// Scheduled interval between one client's operations; `None` if the rate is unlimited.
-    slot_ns: Option<u64>,
+    interval_ns: Option<u64>,
     operations: Vec<(&'a Operation, f64)>,
-    storm_ns: (u64, u64),
+    fault_phase_ns: (u64, u64),
 }
 
 /// The nodes and links that are faulty at one moment.
 #[derive(Default)]
-struct State {
+struct FaultSnapshot {
     /// Nodes whose process is killed.
     killed: BTreeSet<String>,
     paused: BTreeSet<String>,
@@ -85,68 +85,69 @@ struct State {
     is_faulty: bool,
 }
 
-impl<'a> Load<'a> {
-    pub(super) fn of(history: &'a History) -> Load<'a> {
-        let timeline = Timeline::of(history);
+impl<'a> ScheduledLoad<'a> {
+    pub(super) fn from_history(history: &'a History) -> ScheduledLoad<'a> {
+        let timeline = Timeline::from_history(history);
         let header = history.header.as_ref();
         let nodes = header.map(|header| header.nodes.clone()).unwrap_or_default();
         let clients = header.map_or(u64::MAX, |header| header.clients.into());
-        let seats = header.and_then(|it| it.extra.get("seats")?.as_u64()).filter(|it| *it > 0);
+        let n_slots = header.and_then(|it| it.extra.get("seats")?.as_u64()).filter(|it| *it > 0);
         let workload = header
             .and_then(|it| it.extra.get("plan")?.get("workload")?.as_object()?.values().next());
         let rate = workload.and_then(|it| it.get("rate")?.as_u64()).filter(|rate| *rate > 0);
-        let slot_ns = rate.map(|rate| clients.saturating_mul(1_000_000_000) / rate);
+        let interval_ns = rate.map(|rate| clients.saturating_mul(1_000_000_000) / rate);
         let mut by_client: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
         for operation in &history.operations {
-            let client = seats.map_or(operation.process, |seats| operation.process % seats);
+            let client = n_slots.map_or(operation.process, |n_slots| operation.process % n_slots);
             // Client indexes beyond the configured clients only perform final reads.
-            if seats.is_none() || client < clients {
+            if n_slots.is_none() || client < clients {
                 by_client.entry(client).or_default().push(operation);
             }
         }
-        let moment = |name: &str| {
+        let phase_start = |name: &str| {
             timeline.phases.iter().find(|(_, phase)| phase == name).map(|(time_ns, _)| *time_ns)
         };
         let ends = history.operations.iter().map(|it| it.returned_ns().unwrap_or(it.invoked_ns));
-        let end_ns = moment("final").or(ends.max()).unwrap_or(0);
-        let storm_ns = (moment("storm").unwrap_or(0), moment("recovery").unwrap_or(end_ns));
+        let end_ns = phase_start("final").or(ends.max()).unwrap_or(0);
+        let fault_phase_ns =
+            (phase_start("storm").unwrap_or(0), phase_start("recovery").unwrap_or(end_ns));
         let mut operations = Vec::new();
-        for mut of_client in by_client.into_values() {
-            of_client.light_sort_by_key(|operation| operation.invoked_ns);
-            let next = of_client.iter().skip(1).map(|it| it.invoked_ns).chain([end_ns]);
-            for (operation, next_ns) in of_client.iter().zip(next) {
+        for mut client_ops in by_client.into_values() {
+            client_ops.light_sort_by_key(|operation| operation.invoked_ns);
+            let next = client_ops.iter().skip(1).map(|it| it.invoked_ns).chain([end_ns]);
+            for (operation, next_ns) in client_ops.iter().zip(next) {
                 let gap_ns = next_ns.saturating_sub(operation.invoked_ns);
-                let due = slot_ns.map_or(1.0, |slot_ns| gap_ns as f64 / slot_ns as f64);
+                let due = interval_ns.map_or(1.0, |interval_ns| gap_ns as f64 / interval_ns as f64);
                 operations.push((*operation, due));
             }
         }
-        Load { history, timeline, nodes, slot_ns, operations, storm_ns }
+        ScheduledLoad { history, timeline, nodes, interval_ns, operations, fault_phase_ns }
     }
 
-    fn of_storm(&self) -> impl Iterator<Item = &(&'a Operation, f64)> {
-        let (from_ns, to_ns) = self.storm_ns;
+    fn fault_phase_operations(&self) -> impl Iterator<Item = &(&'a Operation, f64)> {
+        let (from_ns, to_ns) = self.fault_phase_ns;
         self.operations.iter().filter(move |(it, _)| (from_ns..to_ns).contains(&it.invoked_ns))
     }
 
-    fn is(&self, f: Option<&str>, operation: &Operation) -> bool {
+    fn matches_function(&self, f: Option<&str>, operation: &Operation) -> bool {
         f.is_none_or(|f| self.history.function(operation) == f)
     }
 
     /// Returns the latencies of successful `f` operations in the fault phase.
-    pub(super) fn tail(&self, f: &str) -> Option<Tail> {
+    pub(super) fn latency(&self, f: &str) -> Option<CorrectedLatency> {
         let mut histogram = Histogram::<u64>::new(3).ok()?;
-        let slot_us = self.slot_ns.map_or(0, |slot_ns| slot_ns / 1_000);
-        for (operation, _) in self.of_storm() {
-            if operation.outcome == Outcome::Ok && self.is(Some(f), operation) {
+        let interval_us = self.interval_ns.map_or(0, |interval_ns| interval_ns / 1_000);
+        for (operation, _) in self.fault_phase_operations() {
+            if operation.outcome == Outcome::Ok && self.matches_function(Some(f), operation) {
                 let latency_ns = operation.returned_ns()?.saturating_sub(operation.invoked_ns);
                 // Widen the interval for absurd latencies, or the correction would add millions of
                 // samples.
-                let slot_us = slot_us.max(latency_ns / 1_000_000);
-                histogram.record_correct(latency_ns / 1_000, slot_us).ok()?;
+                let interval_us = interval_us.max(latency_ns / 1_000_000);
+                histogram.record_correct(latency_ns / 1_000, interval_us).ok()?;
             }
         }
         let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
-        (!histogram.is_empty()).then(|| Tail {
+        (!histogram.is_empty()).then(|| CorrectedLatency {
             p50_ms: at(0.5),
             p99_ms: at(0.99),
             p999_ms: at(0.999),
@@ -155,83 +156,92 @@ impl<'a> Load<'a> {
     }
 
     /// Returns the successful operations per second in the fault phase.
-    pub(super) fn per_second(&self) -> Option<f64> {
-        let ok = self.of_storm().filter(|(it, _)| it.outcome == Outcome::Ok).count();
-        let (from_ns, to_ns) = self.storm_ns;
-        (to_ns > from_ns).then(|| ok as f64 * 1e3 / ms(to_ns - from_ns))
+    pub(super) fn throughput(&self) -> Option<f64> {
+        let ok = self.fault_phase_operations().filter(|(it, _)| it.outcome == Outcome::Ok).count();
+        let (from_ns, to_ns) = self.fault_phase_ns;
+        (to_ns > from_ns).then(|| ok as f64 * 1e3 / ns_to_ms(to_ns - from_ns))
     }
 
     /// Returns the share of scheduled operations that succeeded in the fault phase, optionally only
     /// for function `f`.
-    pub(super) fn served(&self, f: Option<&str>) -> Option<f64> {
-        share(self.of_storm().filter(|(operation, _)| self.is(f, operation)))
+    pub(super) fn success_share(&self, f: Option<&str>) -> Option<f64> {
+        weighted_success_share(
+            self.fault_phase_operations()
+                .filter(|(operation, _)| self.matches_function(f, operation)),
+        )
     }
 
     /// Returns the success counts per phase and per side of a fault.
-    pub(super) fn shares(&self) -> Vec<Share> {
+    pub(super) fn success_counts(&self) -> Vec<SuccessCount> {
         let mut sums: BTreeMap<(usize, String), (u64, f64)> = BTreeMap::new();
-        let states = self.states();
+        let states = self.fault_lookup();
         for (operation, due) in &self.operations {
             let phase = self.timeline.phases.partition_point(|it| it.0 <= operation.invoked_ns);
-            let mut add = |place: usize, of: &str| {
-                let sum = sums.entry((place, of.to_owned())).or_default();
+            let mut add = |index: usize, of: &str| {
+                let sum = sums.entry((index, of.to_owned())).or_default();
                 *sum = (sum.0 + u64::from(operation.outcome == Outcome::Ok), sum.1 + due);
             };
-            if let Some(place) = phase.checked_sub(1) {
-                add(place, &self.timeline.phases[place].1);
+            if let Some(index) = phase.checked_sub(1) {
+                add(index, &self.timeline.phases[index].1);
             }
             let node = self.history.node(operation);
-            let state = states.at(operation.invoked_ns);
-            if let Some(side) = node.and_then(|node| state.side(node, &self.nodes)) {
+            let state = states.snapshot_at(operation.invoked_ns);
+            if let Some(side) = node.and_then(|node| state.partition_side(node, &self.nodes)) {
                 add(usize::MAX, side);
             }
         }
-        let share = |((_, of), (ok, due))| Share { of, ok, due };
+        let share = |((_, of), (ok, due))| SuccessCount { of, ok, due };
         sums.into_iter().map(share).collect()
     }
 
     /// Returns the availability in equal windows of the fault phase.
-    pub(super) fn over_time(&self) -> Vec<Window> {
-        let (from_ns, to_ns) = self.storm_ns;
+    pub(super) fn availability_windows(&self) -> Vec<AvailabilityWindow> {
+        let (from_ns, to_ns) = self.fault_phase_ns;
         let length_ns = (to_ns.saturating_sub(from_ns) / WINDOWS).max(1);
-        let states = self.states();
-        let window = |place: u64| {
-            let begin_ns = from_ns + place * length_ns;
-            let of = |f: &str| {
+        let states = self.fault_lookup();
+        let window = |index: u64| {
+            let begin_ns = from_ns + index * length_ns;
+            let share_for = |f: &str| {
                 let inside = begin_ns..begin_ns + length_ns;
-                share(self.of_storm().filter(|(operation, _)| {
-                    inside.contains(&operation.invoked_ns) && self.is(Some(f), operation)
+                weighted_success_share(self.fault_phase_operations().filter(|(operation, _)| {
+                    inside.contains(&operation.invoked_ns)
+                        && self.matches_function(Some(f), operation)
                 }))
             };
-            let is_faulty = states.at(begin_ns + length_ns / 2).is_faulty;
-            Window { reads: of("read"), writes: of("write"), is_faulty }
+            let is_faulty = states.snapshot_at(begin_ns + length_ns / 2).is_faulty;
+            AvailabilityWindow { reads: share_for("read"), writes: share_for("write"), is_faulty }
         };
         (0..WINDOWS).map(window).collect()
     }
 
     /// Returns the largest number of nodes that were killed at the same time.
-    pub(super) fn crashed(&self) -> u64 {
+    pub(super) fn max_killed_nodes(&self) -> u64 {
         let began = self.timeline.injections.iter().filter_map(|it| it.applied_ns);
-        began.map(|at_ns| self.states().at(at_ns).killed.len() as u64).max().unwrap_or(0)
+        began
+            .map(|at_ns| self.fault_lookup().snapshot_at(at_ns).killed.len() as u64)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Samples node reachability over the fault phase. Returns `None` with fewer than two nodes or
     /// an empty phase.
-    pub(super) fn uptime(&self) -> Option<Uptime> {
-        let (from_ns, to_ns) = self.storm_ns;
+    pub(super) fn uptime(&self) -> Option<NodeUptime> {
+        let (from_ns, to_ns) = self.fault_phase_ns;
         let count = self.nodes.len() as f64;
         if self.nodes.len() < 2 || to_ns <= from_ns {
             return None;
         }
         let (mut coordinators, mut reached, mut failures, mut before) = (0.0, 0.0, 0.0, None);
         const SAMPLES: u64 = 400;
-        let states = self.states();
+        let states = self.fault_lookup();
         for sample in 0..SAMPLES {
             let at_ns = from_ns + (to_ns - from_ns) * sample / SAMPLES;
-            let state = states.at(at_ns);
-            let up: Vec<&String> = self.nodes.iter().filter(|it| !state.is_away(it)).collect();
+            let state = states.snapshot_at(at_ns);
+            let up: Vec<&String> =
+                self.nodes.iter().filter(|it| !state.is_unavailable(it)).collect();
             let pairs = up.iter().flat_map(|one| up.iter().map(move |other| (one, other)));
-            let linked = pairs.filter(|(one, other)| state.reaches(one, other)).count() as f64;
+            let linked =
+                pairs.filter(|(one, other)| state.are_connected(one, other)).count() as f64;
             let unreached = up.len() as f64 * count - linked;
             coordinators += up.len() as f64 / count;
             reached += if up.is_empty() { 0.0 } else { linked / (up.len() as f64 * count) };
@@ -241,31 +251,35 @@ impl<'a> Load<'a> {
         let (coordinator, replica) = (coordinators / SAMPLES as f64, reached / SAMPLES as f64);
         // Mean up time or down time per failure, for a pair of nodes.
         let per_failure = |share: f64| {
-            if failures > 0.0 { ms(to_ns - from_ns) * share / failures } else { f64::INFINITY }
+            if failures > 0.0 {
+                ns_to_ms(to_ns - from_ns) * share / failures
+            } else {
+                f64::INFINITY
+            }
         };
         let mttr_ms = if replica < 1.0 { per_failure(1.0 - replica) } else { 0.0 };
-        Some(Uptime { coordinator, replica, mtbf_ms: per_failure(replica), mttr_ms })
+        Some(NodeUptime { coordinator, replica, mtbf_ms: per_failure(replica), mttr_ms })
     }
 
-    fn states(&self) -> States<'_> {
-        States(&self.timeline)
+    fn fault_lookup(&self) -> FaultLookup<'_> {
+        FaultLookup(&self.timeline)
     }
 }
 
 /// Looks up the active faults at any time of a run.
-struct States<'a>(&'a Timeline);
+struct FaultLookup<'a>(&'a Timeline);
 
-impl States<'_> {
-    fn at(&self, at_ns: u64) -> State {
-        let mut state = State::default();
+impl FaultLookup<'_> {
+    fn snapshot_at(&self, at_ns: u64) -> FaultSnapshot {
+        let mut state = FaultSnapshot::default();
         for injection in &self.0.injections {
             let until_ns = injection.healed_ns.or(injection.heal_asked_ns).unwrap_or(u64::MAX);
             if injection.applied_ns.is_none_or(|from_ns| !(from_ns..until_ns).contains(&at_ns)) {
                 continue;
             }
             state.is_faulty = true;
-            let asked = injection.resolved.as_ref().and_then(|it| it.pointer("/resolved/state"));
-            let names = |field: &str| asked.and_then(|it| it.get(field)?.as_array());
+            let desired = injection.resolved.as_ref().and_then(|it| it.pointer("/resolved/state"));
+            let names = |field: &str| desired.and_then(|it| it.get(field)?.as_array());
             for (field, nodes) in [("down", &mut state.killed), ("paused", &mut state.paused)] {
                 let named = names(field).into_iter().flatten().filter_map(Value::as_str);
                 nodes.extend(named.map(str::to_owned));
@@ -279,34 +293,37 @@ impl States<'_> {
     }
 }
 
-impl State {
-    fn is_away(&self, node: &str) -> bool {
+impl FaultSnapshot {
+    fn is_unavailable(&self, node: &str) -> bool {
         self.killed.contains(node) || self.paused.contains(node)
     }
 
     /// Returns whether messages pass in both directions between two nodes.
-    fn reaches(&self, one: &str, other: &str) -> bool {
+    fn are_connected(&self, one: &str, other: &str) -> bool {
         let cut = |from: &str, to: &str| self.cuts.contains(&(from.to_owned(), to.to_owned()));
         one == other || self.cuts.is_empty() || !cut(one, other) && !cut(other, one)
     }
 
     /// Classifies `node` as unavailable, or as on the majority or minority side of a partition.
     /// Returns `None` if neither applies.
-    fn side(&self, node: &str, nodes: &[String]) -> Option<&'static str> {
-        if self.is_away(node) {
+    fn partition_side(&self, node: &str, nodes: &[String]) -> Option<&'static str> {
+        if self.is_unavailable(node) {
             return Some("at a node that is away");
         }
         if self.cuts.is_empty() {
             return None;
         }
-        let reached = |other: &&String| !self.is_away(other) && self.reaches(node, other);
+        let reached =
+            |other: &&String| !self.is_unavailable(other) && self.are_connected(node, other);
         let is_majority = nodes.iter().filter(reached).count() > nodes.len() / 2;
         Some(if is_majority { "on the side of a majority" } else { "on the side of a minority" })
     }
 }
 
 /// Returns the share of scheduled operations that succeeded, capped at 1.
-fn share<'a>(operations: impl Iterator<Item = &'a (&'a Operation, f64)>) -> Option<f64> {
+fn weighted_success_share<'a>(
+    operations: impl Iterator<Item = &'a (&'a Operation, f64)>,
+) -> Option<f64> {
     let (mut ok, mut all) = (0.0, 0.0);
     for (operation, due) in operations {
         ok += f64::from(u8::from(operation.outcome == Outcome::Ok));
@@ -337,13 +354,13 @@ mod tests {
 {"time":800000000,"type":"info","process":"harness","f":"phase","value":{"name":"final"}}"#;
 
     #[test]
-    fn what_was_not_sent_counts() {
+    fn scheduled_operations_that_were_never_sent_are_counted() {
         let history = History::read(HISTORY.as_bytes()).unwrap();
-        let load = Load::of(&history);
-        assert_eq!(load.served(None), Some(0.5), "four of eight");
-        let tail = load.tail("read").unwrap();
+        let load = ScheduledLoad::from_history(&history);
+        assert_eq!(load.success_share(None), Some(0.5), "four of eight");
+        let tail = load.latency("read").unwrap();
         assert!((99.0..102.0).contains(&tail.p50_ms), "{tail:?}: 1, 1, 1, 100, 200 to 500 ms");
-        let shares = load.shares();
+        let shares = load.success_counts();
         let away = shares.iter().find(|share| share.of == "at a node that is away").unwrap();
         assert_eq!((away.ok, away.due), (1, 5.0));
         let uptime = load.uptime().unwrap();
@@ -352,11 +369,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_stands_on_a_side_of_a_cut() {
+    fn a_node_is_on_the_majority_or_minority_side_of_a_partition() {
         let names = ["n1", "n2", "n3"].map(str::to_owned);
         let cut = |from: &str, to: &str| (from.to_owned(), to.to_owned());
-        let state = State { cuts: [cut("n1", "n2"), cut("n3", "n1")].into(), ..State::default() };
-        assert_eq!(state.side("n1", &names), Some("on the side of a minority"));
-        assert_eq!(state.side("n2", &names), Some("on the side of a majority"));
+        let state = FaultSnapshot {
+            cuts: [cut("n1", "n2"), cut("n3", "n1")].into(),
+            ..FaultSnapshot::default()
+        };
+        assert_eq!(state.partition_side("n1", &names), Some("on the side of a minority"));
+        assert_eq!(state.partition_side("n2", &names), Some("on the side of a majority"));
     }
 }

@@ -8,21 +8,27 @@
 //! [`measurements`] extracts the metrics of a run, [`theory`] predicts them, [`predictions`]
 //! compares the two, and [`recommendation`] picks a setting.
 
-mod beside;
 mod cell;
-mod choice;
-mod inside;
+mod driver;
 mod load;
-mod measured;
-mod play;
+mod measurements;
+mod predictions;
+mod recommendation;
 pub(crate) mod report;
 mod theory;
+mod trace_metrics;
 
-pub(crate) use self::beside::{AfterWrite, Beside, Relation, after_write, beside};
 #[cfg(test)]
 pub(crate) use self::cell::tests as samples;
-pub(crate) use self::cell::{Cell, Span};
-pub(crate) use self::choice::{Choice, Guarantee};
-pub(crate) use self::measured::{Measured, measure};
-pub(crate) use self::play::{Options, Played, Scaling, Variant, play};
-pub(crate) use self::theory::{Moved, POINTS_MIN, moved_keys, predict, some_of};
+pub(crate) use self::cell::{ComparisonCell, MetricRange};
+pub(crate) use self::driver::{
+    CompareOptions, ComparisonResults, ScalingSeries, SettingVariant, run_comparison,
+};
+pub(crate) use self::measurements::{RunMeasurements, measure_latest_run};
+pub(crate) use self::predictions::{
+    MetricComparison, PredictionKind, VisibilityPoint, compare_with_theory, visibility_curve,
+};
+pub(crate) use self::recommendation::{Recommendation, RequiredGuarantee};
+pub(crate) use self::theory::{
+    KeyMovement, POINTS_MIN, measure_key_movement, predict, quorum_availability,
+};

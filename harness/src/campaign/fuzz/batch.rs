@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use crate::results::group::shape;
-use crate::sim::explore::Outcome;
+use crate::results::group::normalized;
+use crate::sim::explore::SimRunSummary;
 
 /// Number of simulated runs per process, which takes a few seconds.
-pub(super) const RUNS_MAX: u64 = 100;
+pub(super) const BATCH_SIZE: u64 = 100;
 
 /// Maximum number of failures per group that a batch lists. All failures are counted.
-const NAMED_MAX: usize = 2;
+const LISTED_FAILURES_MAX: usize = 2;
 
 /// The purpose of a batch of simulated runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Task {
+pub(crate) enum BatchPurpose {
     /// Search for new failures.
     Search,
     /// Try to reproduce a real run's failure in the simulator. The batch has that run's number.
@@ -28,21 +28,21 @@ pub(crate) enum Task {
 }
 
 /// A batch's purpose and its number among the batches with that purpose.
-pub(crate) type BatchId = (Task, u64);
+pub(crate) type BatchId = (BatchPurpose, u64);
 
 /// The results of a batch of simulated runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Batch {
-    pub(crate) task: Task,
+pub(crate) struct BatchRecord {
+    pub(crate) task: BatchPurpose,
     pub(crate) number: u64,
     /// See [`RunRecord::guided`](super::RunRecord::guided).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) guided: bool,
     pub(crate) took_ms: u64,
     /// The counts for each system, by name.
-    pub(crate) systems: BTreeMap<String, Counts>,
+    pub(crate) systems: BTreeMap<String, BatchCounts>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) hits: Vec<Hit>,
+    pub(crate) hits: Vec<SimulatedFailure>,
     /// The command of the run during which the process died or hung, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) died_in: Option<String>,
@@ -50,7 +50,7 @@ pub(crate) struct Batch {
 
 /// Verdict and coverage counts of one system's runs in a batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Counts {
+pub(crate) struct BatchCounts {
     pub(crate) valid: u32,
     pub(crate) invalid: u32,
     /// Number of inconclusive runs, by reason.
@@ -72,7 +72,7 @@ pub(crate) struct Counts {
 
 /// A simulated run that had a violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hit {
+pub(crate) struct SimulatedFailure {
     /// The run's number among all simulated runs with the same purpose.
     pub(crate) number: u64,
     /// The `squall sim` or `squall run` arguments that reproduce the run.
@@ -84,38 +84,38 @@ pub(crate) struct Hit {
     pub(crate) scene: BTreeSet<String>,
 }
 
-impl Counts {
+impl BatchCounts {
     /// Returns the total number of runs.
-    pub(crate) fn runs(&self) -> u32 {
-        self.valid + self.invalid + self.n_undecided()
+    pub(crate) fn n_runs(&self) -> u32 {
+        self.valid + self.invalid + self.n_inconclusive()
     }
 
     /// Returns the number of inconclusive runs.
-    pub(crate) fn n_undecided(&self) -> u32 {
+    pub(crate) fn n_inconclusive(&self) -> u32 {
         self.undecided.values().sum()
     }
 }
 
-impl Hit {
+impl SimulatedFailure {
     /// Returns the command that reproduces the run deterministically.
     pub(crate) fn command(&self) -> String {
         format!("squall sim {} --runs 1", self.words.join(" "))
     }
 }
 
-impl Batch {
+impl BatchRecord {
     pub(crate) fn id(&self) -> BatchId {
         (self.task, self.number)
     }
 
     /// Summarises a simulator process's outcomes. `run_args` lists all requested runs; if there are
     /// fewer outcomes, the process died in the first run without one.
-    pub(super) fn of(
+    pub(super) fn from_outcomes(
         (task, number): BatchId,
-        words: &[Vec<String>],
-        answers: impl Iterator<Item = Outcome>,
-    ) -> Batch {
-        let mut batch = Batch {
+        run_args: &[Vec<String>],
+        outcomes: impl Iterator<Item = SimRunSummary>,
+    ) -> BatchRecord {
+        let mut batch = BatchRecord {
             task,
             number,
             guided: false,
@@ -124,19 +124,19 @@ impl Batch {
             hits: Vec::new(),
             died_in: None,
         };
-        let mut answers = answers.fuse();
-        for (place, words) in (0..).zip(words) {
-            let Some(outcome) = answers.next() else {
-                batch.died_in = Some(format!("squall sim {} --runs 1", words.join(" ")));
+        let mut outcomes = outcomes.fuse();
+        for (index, run_args) in (0..).zip(run_args) {
+            let Some(outcome) = outcomes.next() else {
+                batch.died_in = Some(format!("squall sim {} --runs 1", run_args.join(" ")));
                 break;
             };
-            batch.take(number * RUNS_MAX + place, words, outcome);
+            batch.record_outcome(number * BATCH_SIZE + index, run_args, outcome);
         }
         batch
     }
 
-    fn take(&mut self, number: u64, words: &[String], outcome: Outcome) {
-        let system = words.first().cloned().unwrap_or_default();
+    fn record_outcome(&mut self, number: u64, args: &[String], outcome: SimRunSummary) {
+        let system = args.first().cloned().unwrap_or_default();
         let counts = self.systems.entry(system).or_default();
         counts.n_sights += outcome.coverage.sights.len() as u64;
         for (kind, hits) in outcome.coverage.faults {
@@ -145,22 +145,28 @@ impl Batch {
         for state in outcome.coverage.rare {
             *counts.rare.entry(state).or_default() += 1;
         }
-        for sight in outcome.coverage.sights {
-            *counts.sights.entry(sight).or_default() += 1;
+        for abstract_state in outcome.coverage.sights {
+            *counts.sights.entry(abstract_state).or_default() += 1;
         }
         match (outcome.verdict, outcome.group) {
             (_, Some(group)) => {
                 counts.invalid += 1;
-                if self.hits.iter().filter(|hit| hit.group == group).count() < NAMED_MAX {
+                if self.hits.iter().filter(|hit| hit.group == group).count() < LISTED_FAILURES_MAX {
                     let (message, scene) = (outcome.message, outcome.coverage.scene);
-                    self.hits.push(Hit { number, words: words.to_vec(), group, message, scene });
+                    self.hits.push(SimulatedFailure {
+                        number,
+                        words: args.to_vec(),
+                        group,
+                        message,
+                        scene,
+                    });
                 }
             }
             (Some(Verdict::Valid), None) => counts.valid += 1,
             (verdict, None) => {
                 let verdict = verdict.unwrap_or(Verdict::HarnessError);
-                let why = format!("{verdict}: {}", shape(&outcome.message));
-                *counts.undecided.entry(why).or_default() += 1;
+                let reason = format!("{verdict}: {}", normalized(&outcome.message));
+                *counts.undecided.entry(reason).or_default() += 1;
             }
         }
     }
@@ -169,20 +175,21 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::results::coverage::Coverage;
+    use crate::results::coverage::RunCoverage;
 
     #[test]
     fn a_process_that_died_names_the_run_that_killed_it() {
         let words: Vec<Vec<String>> =
             (0..4).map(|seed| vec!["raft".to_owned(), format!("--seed={seed}")]).collect();
-        let outcome = |verdict: Verdict| Outcome {
+        let outcome = |verdict: Verdict| SimRunSummary {
             verdict: Some(verdict),
             group: (verdict == Verdict::Invalid).then(|| "raft: rule".into()),
             message: "it is so".into(),
-            coverage: Coverage { sights: ["a".to_owned()].into(), ..Coverage::default() },
+            coverage: RunCoverage { sights: ["a".to_owned()].into(), ..RunCoverage::default() },
         };
-        let answers = [Verdict::Valid, Verdict::Invalid].map(outcome);
-        let batch = Batch::of((Task::Search, 3), &words, answers.into_iter());
+        let outcomes = [Verdict::Valid, Verdict::Invalid].map(outcome);
+        let batch =
+            BatchRecord::from_outcomes((BatchPurpose::Search, 3), &words, outcomes.into_iter());
         let raft = &batch.systems["raft"];
         assert_eq!((raft.valid, raft.invalid, raft.sights["a"], raft.n_sights), (1, 1, 2, 2));
         assert_eq!((batch.hits[0].number, batch.hits[0].words[1].as_str()), (301, "--seed=1"));

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use squall_checker::sorting::{self, LightSort as _};
 
-use super::known::{Known, List};
-use super::record::{Record, Why};
+use super::known::{KnownFailure, KnownFailureList};
+use super::record::{RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
-use crate::options::plan::{cluster_file_of, is_cluster_file, of_run};
+use crate::options::plan::{cluster_file_path, is_cluster_file, read_or_generate_plan};
 use crate::plan::Plan;
 use crate::systems::SystemPlan;
-use crate::systems::cluster_file::Settings;
+use crate::systems::cluster_file::ClusterFileSettings;
 
 /// Maximum number of plans kept per failure group.
 const FAILED_MAX: usize = 2;
@@ -26,16 +26,16 @@ const NOVEL_MAX: usize = 200;
 /// for the next campaign.
 #[derive(Debug)]
 pub(super) struct Corpus {
-    folder: PathBuf,
+    dir: PathBuf,
     /// The saved plans, with the failing ones first.
-    pub(super) plans: Vec<Kept>,
+    pub(super) plans: Vec<CorpusEntry>,
     /// The failures found by earlier campaigns.
-    pub(super) known: List,
+    pub(super) known: KnownFailureList,
 }
 
 /// A plan saved by an earlier campaign.
 #[derive(Debug, Clone)]
-pub(super) struct Kept {
+pub(super) struct CorpusEntry {
     /// A hash of the file name, so that the number is the same on every machine and after a
     /// restart.
     pub(super) number: u64,
@@ -44,10 +44,10 @@ pub(super) struct Kept {
     pub(super) path: PathBuf,
 }
 
-impl Kept {
+impl CorpusEntry {
     /// Returns the arguments that replay the plan. They use the current cluster file rather than
     /// the saved copy, because the failure may have been fixed there.
-    pub(super) fn words(&self) -> Vec<String> {
+    pub(super) fn run_args(&self) -> Vec<String> {
         let file = Some(&self.system).filter(|system| is_cluster_file(system));
         let plan = format!("--plan={}", self.path.display());
         file.cloned().into_iter().chain([plan]).collect()
@@ -59,121 +59,129 @@ impl Corpus {
     ///
     /// # Errors
     /// A usage error if `dir` is not writable, so that this is noticed before the first run.
-    pub(super) fn open(folder: &Path, systems: &[String]) -> Result<Corpus> {
-        let probe = folder.join(".writable");
-        let written = fs::create_dir_all(folder)
+    pub(super) fn open(dir: &Path, systems: &[String]) -> Result<Corpus> {
+        let probe = dir.join(".writable");
+        let written = fs::create_dir_all(dir)
             .and_then(|()| fs::write(&probe, ""))
             .and_then(|()| fs::remove_file(&probe));
         written.map_err(|error| {
             usage(
-                format!("cannot write to the corpus directory `{}`: {error}", folder.display()),
+                format!("cannot write to the corpus directory `{}`: {error}", dir.display()),
                 "choose a writable directory with `--corpus DIR`",
             )
         })?;
-        let mut plans: Vec<Kept> =
-            names(folder)?.iter().filter_map(|name| kept(folder, name, systems)).collect();
+        let mut plans: Vec<CorpusEntry> = list_plan_files(dir)?
+            .iter()
+            .filter_map(|name| load_entry(dir, name, systems))
+            .collect();
         // Sorting by path puts `failed-…` before `novel-…`.
         plans.light_sort_by(|one, other| one.path.cmp(&other.path));
-        let corpus = Corpus { folder: folder.to_owned(), plans, known: List::in_corpus(folder) };
+        let corpus =
+            Corpus { dir: dir.to_owned(), plans, known: KnownFailureList::from_corpus_dir(dir) };
         if !corpus.known.exists() {
-            corpus.known.begin(&corpus.failures())?;
+            corpus.known.initialise(&corpus.failures_from_file_names())?;
         }
         Ok(corpus)
     }
 
     /// Derives failure hashes and placeholder names from the plan files, for a corpus from an older
     /// version that has no list of known failures.
-    fn failures(&self) -> Vec<(String, String)> {
-        let names = self.plans.iter().filter_map(|kept| {
-            let name = kept.path.file_name()?.to_str()?;
+    fn failures_from_file_names(&self) -> Vec<(String, String)> {
+        let names = self.plans.iter().filter_map(|entry| {
+            let name = entry.path.file_name()?.to_str()?;
             let hash = name.strip_prefix("failed-")?.split('-').next()?;
-            Some((hash.to_owned(), format!("a failure of {}; its plan is in {name}", kept.system)))
+            Some((hash.to_owned(), format!("a failure of {}; its plan is in {name}", entry.system)))
         });
-        let all: BTreeMap<String, String> = sorting::map(names);
+        let all: BTreeMap<String, String> = sorting::collect_map(names);
         all.into_iter().collect()
     }
 
     /// Returns the name of the known failure whose plan `record` replayed, if any.
-    pub(super) fn repeated(&self, record: &Record) -> Option<String> {
-        let plan = record.plan_file().filter(|_| record.why == Why::Corpus)?;
+    pub(super) fn replayed_failure(&self, record: &RunRecord) -> Option<String> {
+        let plan = record.plan_file().filter(|_| record.why == RunPurpose::Corpus)?;
         let known = self.known.read().unwrap_or_default();
-        known.into_iter().find(|known| known.owns(plan)).map(|known| known.name)
+        known.into_iter().find(|known| known.owns_plan(plan)).map(|known| known.name)
     }
 
     /// Returns the plans of known failures that still need clean runs and have not recurred in this
     /// campaign.
-    pub(super) fn unsettled(
+    pub(super) fn unresolved_plans(
         &self,
-        is_seen: impl Fn(&Known) -> bool,
-    ) -> impl Iterator<Item = &Kept> {
+        is_seen: impl Fn(&KnownFailure) -> bool,
+    ) -> impl Iterator<Item = &CorpusEntry> {
         let known = self.known.read().unwrap_or_default().into_iter();
-        let open: Vec<_> = known.filter(|it| it.to_go() > 0 && !is_seen(it)).collect();
-        self.plans.iter().filter(move |kept| open.iter().any(|known| known.owns(&kept.path)))
+        let open: Vec<_> =
+            known.filter(|it| it.clean_runs_remaining() > 0 && !is_seen(it)).collect();
+        self.plans.iter().filter(move |entry| open.iter().any(|known| known.owns_plan(&entry.path)))
     }
 
     /// Returns the unresolved failures that have no readable plan, and so cannot be confirmed as
     /// fixed.
-    pub(super) fn without_plan<'a>(&self, known: &'a [Known]) -> impl Iterator<Item = &'a Known> {
-        let has_plan = |known: &Known| self.plans.iter().any(|kept| known.owns(&kept.path));
-        known.iter().filter(move |known| known.to_go() > 0 && !has_plan(known))
+    pub(super) fn failures_without_plan<'a>(
+        &self,
+        known: &'a [KnownFailure],
+    ) -> impl Iterator<Item = &'a KnownFailure> {
+        let has_plan =
+            |known: &KnownFailure| self.plans.iter().any(|entry| known.owns_plan(&entry.path));
+        known.iter().filter(move |known| known.clean_runs_remaining() > 0 && !has_plan(known))
     }
 
     /// Saves the plan of a run that failed or covered a new combination of fault, role and phase. A
     /// write error is only logged.
-    pub(super) fn keep(&self, record: &Record) {
-        let news = record.coverage.sights.iter().filter(|sight| sight.contains(' '));
+    pub(super) fn save_if_interesting(&self, record: &RunRecord) {
+        let combinations = record.coverage.sights.iter().filter(|state| state.contains(' '));
         let names: Vec<String> = match &record.group {
             Some(group) => {
-                (0..FAILED_MAX).map(|k| format!("failed-{}-{k}.json", hash(group))).collect()
+                (0..FAILED_MAX).map(|k| format!("failed-{}-{k}.json", short_hash(group))).collect()
             }
-            None => news
-                .map(|sight| {
-                    format!("novel-{}.json", hash(&format!("{} {sight}", record.system())))
+            None => combinations
+                .map(|state| {
+                    format!("novel-{}.json", short_hash(&format!("{} {state}", record.system())))
                 })
                 .collect(),
         };
-        let Some(name) = names.iter().find(|name| !self.folder.join(name).exists()) else { return };
-        let written = of_run(&record.words).and_then(|plan| {
-            fs::write(self.folder.join(name), plan.to_json())
+        let Some(name) = names.iter().find(|name| !self.dir.join(name).exists()) else { return };
+        let written = read_or_generate_plan(&record.words).and_then(|plan| {
+            fs::write(self.dir.join(name), plan.to_json())
                 .context("cannot write a plan to the corpus")
         });
-        if let Err(error) = written.and_then(|()| self.drop_oldest()) {
+        if let Err(error) = written.and_then(|()| self.evict_oldest_novel()) {
             tracing::warn!(%error, "cannot save a plan in the corpus");
         }
     }
 
-    fn drop_oldest(&self) -> Result<()> {
-        let novel = names(&self.folder)?.into_iter().filter(|name| name.starts_with("novel-"));
+    fn evict_oldest_novel(&self) -> Result<()> {
+        let novel =
+            list_plan_files(&self.dir)?.into_iter().filter(|name| name.starts_with("novel-"));
         let mut novel: Vec<_> = novel
-            .map(|name| self.folder.join(name))
+            .map(|name| self.dir.join(name))
             .map(|path| (path.metadata().and_then(|found| found.modified()).ok(), path))
             .collect();
         novel.light_sort();
-        let n_more = novel.len().saturating_sub(NOVEL_MAX);
-        for (_, path) in novel.iter().take(n_more) {
+        let n_excess = novel.len().saturating_sub(NOVEL_MAX);
+        for (_, path) in novel.iter().take(n_excess) {
             fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
         Ok(())
     }
 }
 
-fn names(folder: &Path) -> Result<BTreeSet<String>> {
-    let entries =
-        fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?;
+fn list_plan_files(dir: &Path) -> Result<BTreeSet<String>> {
+    let entries = fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))?;
     let names = entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned());
     Ok(names.filter(|name| name.ends_with(".json")).collect())
 }
 
 /// Loads a corpus plan. Returns `None` if it is unreadable, for example from a newer version.
-fn kept(folder: &Path, name: &str, systems: &[String]) -> Option<Kept> {
-    let path = folder.join(name);
+fn load_entry(dir: &Path, name: &str, systems: &[String]) -> Option<CorpusEntry> {
+    let path = dir.join(name);
     match codec::read_file(&path)
         .map_err(|error| error.to_string())
         .and_then(|it| Plan::from_json(&it))
     {
-        Ok(plan) => Some(Kept {
-            number: u64::from_str_radix(&hash(name), 16).unwrap_or_default() | 1 << 40,
-            system: named(&plan, systems),
+        Ok(plan) => Some(CorpusEntry {
+            number: u64::from_str_radix(&short_hash(name), 16).unwrap_or_default() | 1 << 40,
+            system: system_name_for_plan(&plan, systems),
             path,
         }),
         Err(error) => {
@@ -185,45 +193,51 @@ fn kept(folder: &Path, name: &str, systems: &[String]) -> Option<Kept> {
 
 /// Returns the campaign's name for the plan's system: its cluster file if that still exists,
 /// otherwise the system's own name.
-fn named(plan: &Plan, systems: &[String]) -> String {
+fn system_name_for_plan(plan: &Plan, systems: &[String]) -> String {
     let name = plan.system.name();
-    let is_described = matches!(plan.system, SystemPlan::ClusterFile(_));
-    let is_it = |word: &&String| is_cluster_file(word) && Settings::name_at(word.as_ref()) == name;
-    let tonight = systems.iter().find(is_it).filter(|_| is_described).cloned();
-    tonight.or_else(|| cluster_file_of(plan)).unwrap_or_else(|| name.to_owned())
+    let uses_cluster_file = matches!(plan.system, SystemPlan::ClusterFile(_));
+    let matches = |system: &&String| {
+        is_cluster_file(system) && ClusterFileSettings::name_for_path(system.as_ref()) == name
+    };
+    let current = systems.iter().find(matches).filter(|_| uses_cluster_file).cloned();
+    current.or_else(|| cluster_file_path(plan)).unwrap_or_else(|| name.to_owned())
 }
 
-fn hash(text: &str) -> String {
-    crate::results::coverage::name(text)
+fn short_hash(text: &str) -> String {
+    crate::results::coverage::short_hash(text)
 }
 
 #[cfg(test)]
 mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::store::tests::record;
+    use super::super::store::tests::sample_record;
     use super::*;
 
     #[test]
-    fn two_plans_of_a_failure_and_one_of_each_new_sight_are_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let corpus = Corpus::open(folder.path(), &[]).unwrap();
-        (0..4).for_each(|number| corpus.keep(&record(number, Verdict::Invalid)));
-        let mut novel = record(9, Verdict::Valid);
+    fn two_plans_per_failure_and_one_per_new_state_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let corpus = Corpus::open(dir.path(), &[]).unwrap();
+        (0..4).for_each(|number| {
+            corpus.save_if_interesting(&sample_record(number, Verdict::Invalid))
+        });
+        let mut novel = sample_record(9, Verdict::Valid);
         novel.coverage.sights =
             ["kill of the leader during an election".to_owned(), "00ff00ff".to_owned()].into();
-        (0..2).for_each(|_| corpus.keep(&novel));
-        let corpus = Corpus::open(folder.path(), &[]).unwrap();
+        (0..2).for_each(|_| corpus.save_if_interesting(&novel));
+        let corpus = Corpus::open(dir.path(), &[]).unwrap();
         assert_eq!(corpus.plans.len(), 3);
-        assert!(corpus.plans[0].path.ends_with(names(folder.path()).unwrap().first().unwrap()));
+        assert!(
+            corpus.plans[0].path.ends_with(list_plan_files(dir.path()).unwrap().first().unwrap())
+        );
         assert_eq!(corpus.plans[0].system, "raft");
-        fs::write(folder.path().join("novel-1.json"), "{}").unwrap();
-        assert_eq!(Corpus::open(folder.path(), &[]).unwrap().plans.len(), 3, "it is passed over");
+        fs::write(dir.path().join("novel-1.json"), "{}").unwrap();
+        assert_eq!(Corpus::open(dir.path(), &[]).unwrap().plans.len(), 3, "it is passed over");
     }
 
     #[test]
-    fn what_a_cluster_file_says_now_is_played_and_not_what_it_said_then() {
-        let (files, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    fn a_replay_uses_the_current_cluster_file() {
+        let (files, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let file = files.path().join("store.toml");
         let write = |run: &str| {
             let text = format!("port = 1\nrun = '{run}'\nclient = 'ask'\n");
@@ -232,19 +246,19 @@ mod tests {
         write("store --broken");
         let typed = file.display().to_string();
         let words = vec![typed.clone(), "--seed=7".into()];
-        let corpus = Corpus::open(folder.path(), &[]).unwrap();
-        corpus.keep(&Record { words, ..record(0, Verdict::Invalid) });
+        let corpus = Corpus::open(dir.path(), &[]).unwrap();
+        corpus.save_if_interesting(&RunRecord { words, ..sample_record(0, Verdict::Invalid) });
         write("store --mended");
         for systems in [vec![], vec![typed.clone()]] {
-            let corpus = Corpus::open(folder.path(), &systems).unwrap();
-            let [kept] = &corpus.plans[..] else { panic!("one plan: {:?}", corpus.plans) };
-            assert_eq!(kept.system, typed, "a failure has one name, however it is found");
-            let plan = of_run(&kept.words()).unwrap();
+            let corpus = Corpus::open(dir.path(), &systems).unwrap();
+            let [entry] = &corpus.plans[..] else { panic!("one plan: {:?}", corpus.plans) };
+            assert_eq!(entry.system, typed, "a failure has one name, however it is found");
+            let plan = read_or_generate_plan(&entry.run_args()).unwrap();
             assert!(plan.to_json().contains("store --mended"), "{}", plan.to_json());
         }
         fs::remove_file(&file).unwrap();
-        let corpus = Corpus::open(folder.path(), &[]).unwrap();
-        let then = of_run(&corpus.plans[0].words()).unwrap().to_json();
+        let corpus = Corpus::open(dir.path(), &[]).unwrap();
+        let then = read_or_generate_plan(&corpus.plans[0].run_args()).unwrap().to_json();
         assert!(then.contains("store --broken"), "it is all that is left: {then}");
     }
 

@@ -6,16 +6,16 @@ use std::path::Path;
 use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
 
-use super::batch::{Batch, Hit, Task};
-use super::shrunk::Small;
-use super::{Record, Why};
-use crate::report::hints::pasted;
-use crate::report::page::sentence;
-use crate::statistics::wilson;
+use super::batch::{BatchPurpose, BatchRecord, SimulatedFailure};
+use super::shrink_record::MinimisedPlan;
+use super::{RunPurpose, RunRecord};
+use crate::report::hints::shell_quote_path;
+use crate::report::page::to_sentence;
+use crate::statistics::wilson_interval;
 
 /// Failures that are assumed to have the same cause.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub(crate) struct Group {
+pub(crate) struct FailureGroup {
     pub(crate) name: String,
     /// The violation message of the group's first failure.
     pub(crate) message: String,
@@ -47,61 +47,67 @@ pub(crate) struct Group {
     pub(crate) folder: Option<String>,
     /// The minimised plan that reproduces the failure, if shrinking found one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) small: Option<Small>,
+    pub(crate) small: Option<MinimisedPlan>,
     /// The reason why `small` is missing or may not be minimal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) how_far: Option<String>,
 }
 
-impl Group {
+impl FailureGroup {
     /// Returns a one-sentence summary, falling back to the rule's message for older campaigns.
-    pub(crate) fn said(&self) -> String {
-        self.sentence.clone().unwrap_or_else(|| sentence(&self.message.replace('`', "")))
+    pub(crate) fn summary(&self) -> String {
+        self.sentence.clone().unwrap_or_else(|| to_sentence(&self.message.replace('`', "")))
     }
 
     /// Returns the command that reproduces the failure and, for a rare one, the expected effort.
-    pub(crate) fn repeat(&self) -> (String, Option<String>) {
-        let (came, tried) = self.again;
-        let Some(folder) = self.folder.as_ref().filter(|_| tried > 0 && came * 2 < tried) else {
+    pub(crate) fn reproduce_command(&self) -> (String, Option<String>) {
+        let (n_hits, n_reruns) = self.again;
+        let Some(dir) = self.folder.as_ref().filter(|_| n_reruns > 0 && n_hits * 2 < n_reruns)
+        else {
             return (self.command.clone(), None);
         };
         // With no successful rerun, this is only a lower bound.
-        let runs = tried.div_ceil(came.max(1));
+        let runs = n_reruns.div_ceil(n_hits.max(1));
         let seconds = (u64::from(runs) * self.took_ms).div_ceil(1_000);
         let time = if seconds < 120 {
             format!("{seconds} s")
         } else {
             format!("{} min", seconds.div_ceil(60))
         };
-        let expected = if came == 0 { "more than" } else { "about" };
-        let command = format!("squall replay {} --until-fail", pasted(Path::new(folder)));
+        let expected = if n_hits == 0 { "more than" } else { "about" };
+        let command = format!("squall replay {} --until-fail", shell_quote_path(Path::new(dir)));
         (command, Some(format!("expect {expected} {runs} runs, {time}")))
     }
 }
 
 /// The real and simulated runs that had one failure.
 #[derive(Default)]
-struct Shown<'a> {
-    real: Vec<&'a Record>,
-    simulated: Vec<&'a Hit>,
+struct FailureOccurrences<'a> {
+    real: Vec<&'a RunRecord>,
+    simulated: Vec<&'a SimulatedFailure>,
 }
 
 /// Groups the violations of a campaign, most frequent first.
-pub(super) fn groups(records: &[&Record], batches: &[&Batch]) -> Vec<Group> {
-    let mut by_name: BTreeMap<&str, Shown<'_>> = BTreeMap::new();
+pub(super) fn group_failures(
+    records: &[&RunRecord],
+    batches: &[&BatchRecord],
+) -> Vec<FailureGroup> {
+    let mut by_name: BTreeMap<&str, FailureOccurrences<'_>> = BTreeMap::new();
     for record in records.iter().filter(|record| is_finding(record, records)) {
         if let Some(name) = &record.group {
             by_name.entry(name).or_default().real.push(record);
         }
     }
-    for batch in batches.iter().filter(|batch| batch.task != Task::Canary) {
+    for batch in batches.iter().filter(|batch| batch.task != BatchPurpose::Canary) {
         for hit in &batch.hits {
             by_name.entry(&hit.group).or_default().simulated.push(hit);
         }
     }
-    let mut groups: Vec<Group> =
-        by_name.into_iter().map(|(name, shown)| group(name, &shown, records)).collect();
-    let hits = |group: &Group| (group.hits, group.simulated_hits);
+    let mut groups: Vec<FailureGroup> = by_name
+        .into_iter()
+        .map(|(name, occurrences)| build_group(name, &occurrences, records))
+        .collect();
+    let hits = |group: &FailureGroup| (group.hits, group.simulated_hits);
     groups.light_sort_by(|one, other| {
         hits(other).cmp(&hits(one)).then_with(|| one.name.cmp(&other.name))
     });
@@ -110,59 +116,69 @@ pub(super) fn groups(records: &[&Record], batches: &[&Batch]) -> Vec<Group> {
 
 /// Returns whether a run's failure counts as a separate occurrence. A rerun counts only if it fails
 /// differently from the original run.
-fn is_finding(record: &Record, records: &[&Record]) -> bool {
+fn is_finding(record: &RunRecord, records: &[&RunRecord]) -> bool {
     match record.why {
-        Why::Canary => false,
-        Why::Search | Why::Corpus => true,
-        Why::Again | Why::FromSimulator => !records.iter().any(|first| {
-            first.why.finds() && first.number == record.number && first.group == record.group
+        RunPurpose::Canary => false,
+        RunPurpose::Search | RunPurpose::Corpus => true,
+        RunPurpose::Again | RunPurpose::FromSimulator => !records.iter().any(|first| {
+            first.why.yields_findings()
+                && first.number == record.number
+                && first.group == record.group
         }),
     }
 }
 
-fn group(name: &str, shown: &Shown<'_>, records: &[&Record]) -> Group {
+fn build_group(
+    name: &str,
+    occurrences: &FailureOccurrences<'_>,
+    records: &[&RunRecord],
+) -> FailureGroup {
     // Choose by run number, so that the result does not depend on the order of the records.
-    let first = shown.real.iter().min_by_key(|record| (!record.why.finds(), record.number));
-    let simulated = shown.simulated.iter().min_by_key(|hit| hit.number);
+    let first =
+        occurrences.real.iter().min_by_key(|record| (!record.why.yields_findings(), record.number));
+    let simulated = occurrences.simulated.iter().min_by_key(|hit| hit.number);
     // A rerun has the same number as the run that it repeats.
-    let (why, number) = match (first, simulated) {
-        (Some(first), _) if first.why != Why::FromSimulator => (Why::Again, first.number),
-        (Some(first), _) => (Why::FromSimulator, first.number),
-        (None, hit) => (Why::FromSimulator, hit.map_or(0, |hit| hit.number)),
+    let (purpose, number) = match (first, simulated) {
+        (Some(first), _) if first.why != RunPurpose::FromSimulator => {
+            (RunPurpose::Again, first.number)
+        }
+        (Some(first), _) => (RunPurpose::FromSimulator, first.number),
+        (None, hit) => (RunPurpose::FromSimulator, hit.map_or(0, |hit| hit.number)),
     };
-    let repeated = records.iter().filter(|it| it.why == why && it.number == number);
-    let repeated: Vec<&&Record> = repeated.collect();
-    let came = count(repeated.iter().filter(|it| it.group.as_deref() == Some(name)).count());
-    let tried = count(repeated.len());
-    let mut scenes = BTreeMap::new();
-    let of_real = shown.real.iter().flat_map(|run| &run.coverage.scene);
-    for fault in of_real.chain(shown.simulated.iter().flat_map(|hit| &hit.scene)) {
-        *scenes.entry(fault.clone()).or_default() += 1;
+    let repeated = records.iter().filter(|it| it.why == purpose && it.number == number);
+    let repeated: Vec<&&RunRecord> = repeated.collect();
+    let n_hits =
+        saturating_u32(repeated.iter().filter(|it| it.group.as_deref() == Some(name)).count());
+    let n_reruns = saturating_u32(repeated.len());
+    let mut active_faults = BTreeMap::new();
+    let real_faults = occurrences.real.iter().flat_map(|run| &run.coverage.scene);
+    for fault in real_faults.chain(occurrences.simulated.iter().flat_map(|hit| &hit.scene)) {
+        *active_faults.entry(fault.clone()).or_default() += 1;
     }
-    let said = first.into_iter().chain(&shown.real).find_map(|run| run.sentence.clone());
+    let summary = first.into_iter().chain(&occurrences.real).find_map(|run| run.sentence.clone());
     let message = first.map(|first| &first.message).or(simulated.map(|hit| &hit.message));
-    let for_ever = simulated.map(|hit| hit.command());
-    Group {
+    let sim_command = simulated.map(|hit| hit.command());
+    FailureGroup {
         name: name.to_owned(),
         message: message.cloned().unwrap_or_default(),
-        sentence: said,
+        sentence: summary,
         is_new: None,
-        hits: count(shown.real.len()),
-        simulated_hits: count(shown.simulated.len()),
-        scenes,
-        again: (came, tried),
-        again_rate: wilson(came, tried),
-        command: first.map(|first| first.command()).or(for_ever.clone()).unwrap_or_default(),
+        hits: saturating_u32(occurrences.real.len()),
+        simulated_hits: saturating_u32(occurrences.simulated.len()),
+        scenes: active_faults,
+        again: (n_hits, n_reruns),
+        again_rate: wilson_interval(n_hits, n_reruns),
+        command: first.map(|first| first.command()).or(sim_command.clone()).unwrap_or_default(),
         took_ms: first.map_or(0, |first| first.took_ms),
-        for_ever,
+        for_ever: sim_command,
         // The first run's directory may have been deleted, so fall back to any kept one.
-        folder: first.into_iter().chain(&shown.real).find_map(|run| run.folder.clone()),
+        folder: first.into_iter().chain(&occurrences.real).find_map(|run| run.folder.clone()),
         small: None,
         how_far: None,
     }
 }
 
-fn count(number: usize) -> u32 {
+fn saturating_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
@@ -170,72 +186,82 @@ fn count(number: usize) -> u32 {
 mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::store::tests::record;
+    use super::super::store::tests::sample_record;
     use super::*;
 
-    fn again(number: u64, attempt: u32, verdict: Verdict) -> Record {
-        Record { why: Why::Again, attempt, ..record(number, verdict) }
+    fn rerun_record(number: u64, attempt: u32, verdict: Verdict) -> RunRecord {
+        RunRecord { why: RunPurpose::Again, attempt, ..sample_record(number, verdict) }
     }
 
-    fn of(runs: &[Record], batches: &[Batch]) -> Vec<Group> {
-        groups(&runs.iter().collect::<Vec<_>>(), &batches.iter().collect::<Vec<_>>())
+    fn groups_for(runs: &[RunRecord], batches: &[BatchRecord]) -> Vec<FailureGroup> {
+        group_failures(&runs.iter().collect::<Vec<_>>(), &batches.iter().collect::<Vec<_>>())
     }
 
     #[test]
-    fn how_often_a_failure_comes_again_is_told_of_its_first_run() {
+    fn the_reproduction_rate_is_that_of_the_first_failing_run() {
         let runs = [
-            record(3, Verdict::Invalid),
-            record(9, Verdict::Invalid),
-            again(3, 1, Verdict::Invalid),
-            again(3, 2, Verdict::Valid),
+            sample_record(3, Verdict::Invalid),
+            sample_record(9, Verdict::Invalid),
+            rerun_record(3, 1, Verdict::Invalid),
+            rerun_record(3, 2, Verdict::Valid),
         ];
-        let groups = of(&runs, &[]);
+        let groups = groups_for(&runs, &[]);
         assert_eq!((groups.len(), groups[0].hits, groups[0].again), (1, 2, (1, 2)));
     }
 
     #[test]
-    fn a_rare_failure_is_repeated_until_it_comes() {
-        let rare = |came| Group {
-            again: (came, 5),
+    fn a_rare_failure_is_replayed_until_it_reproduces() {
+        let rare = |n_hits| FailureGroup {
+            again: (n_hits, 5),
             command: "squall run raft --seed=9".into(),
             took_ms: 20_000,
             folder: Some("night/failures/search-9-0/latest".into()),
-            ..Group::default()
+            ..FailureGroup::default()
         };
-        assert_eq!(rare(3).repeat(), ("squall run raft --seed=9".into(), None));
+        assert_eq!(rare(3).reproduce_command(), ("squall run raft --seed=9".into(), None));
         let until = "squall replay night/failures/search-9-0/latest --until-fail".to_owned();
-        assert_eq!(rare(1).repeat(), (until.clone(), Some("expect about 5 runs, 100 s".into())));
-        assert_eq!(rare(0).repeat(), (until, Some("expect more than 5 runs, 100 s".into())));
-        let lost = Group { folder: None, ..rare(0) };
-        assert_eq!(lost.repeat().0, lost.command, "its folder had to make room");
+        assert_eq!(
+            rare(1).reproduce_command(),
+            (until.clone(), Some("expect about 5 runs, 100 s".into()))
+        );
+        assert_eq!(
+            rare(0).reproduce_command(),
+            (until, Some("expect more than 5 runs, 100 s".into()))
+        );
+        let lost = FailureGroup { folder: None, ..rare(0) };
+        assert_eq!(lost.reproduce_command().0, lost.command, "its folder had to make room");
     }
 
     #[test]
     fn a_repetition_that_fails_in_another_way_opens_a_group() {
-        let other = Record { group: Some("raft: other".into()), ..again(9, 1, Verdict::Invalid) };
-        let groups = of(&[record(9, Verdict::Invalid), other], &[]);
+        let other =
+            RunRecord { group: Some("raft: other".into()), ..rerun_record(9, 1, Verdict::Invalid) };
+        let groups = groups_for(&[sample_record(9, Verdict::Invalid), other], &[]);
         let names: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
         assert_eq!(names, ["raft: other", "raft: rule"]);
     }
 
     #[test]
-    fn what_the_simulator_found_is_told_with_its_rate_on_real_processes() {
-        let hit = Hit {
+    fn a_simulated_failure_is_reported_with_its_rate_on_real_processes() {
+        let hit = SimulatedFailure {
             number: 105,
             words: vec!["raft".into(), "--seed=5".into()],
             group: "raft: rule".into(),
             message: "it is broken".into(),
             scene: ["kill of the leader".to_owned()].into(),
         };
-        let mut batch = Batch::of((Task::Search, 1), &[], std::iter::empty());
+        let mut batch =
+            BatchRecord::from_outcomes((BatchPurpose::Search, 1), &[], std::iter::empty());
         batch.hits.push(hit);
-        let tried =
-            |attempt, verdict| Record { why: Why::FromSimulator, ..again(105, attempt, verdict) };
-        let runs = [tried(1, Verdict::Valid), tried(2, Verdict::Valid)];
-        let groups = of(&runs, std::slice::from_ref(&batch));
+        let n_reruns = |attempt, verdict| RunRecord {
+            why: RunPurpose::FromSimulator,
+            ..rerun_record(105, attempt, verdict)
+        };
+        let runs = [n_reruns(1, Verdict::Valid), n_reruns(2, Verdict::Valid)];
+        let groups = groups_for(&runs, std::slice::from_ref(&batch));
         assert_eq!((groups[0].hits, groups[0].simulated_hits, groups[0].again), (0, 1, (0, 2)));
         assert_eq!(groups[0].for_ever.as_deref(), Some("squall sim raft --seed=5 --runs 1"));
-        let groups = of(&[record(0, Verdict::Invalid)], &[batch]);
+        let groups = groups_for(&[sample_record(0, Verdict::Invalid)], &[batch]);
         assert_eq!(groups[0].command, "squall run raft --seed=0", "real runs come first");
         assert!(groups[0].for_ever.is_some());
     }

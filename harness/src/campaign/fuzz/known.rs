@@ -13,15 +13,15 @@ use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use super::{Record, Why};
+use super::{RunPurpose, RunRecord};
 use crate::codec;
 use crate::exit::usage;
 use crate::results::coverage;
-use crate::results::group::identity;
-use crate::statistics::{runs_to_refute, wilson};
+use crate::results::group::stable_group_id;
+use crate::statistics::{runs_to_refute, wilson_interval};
 
 /// Name of the known-failures file in a corpus directory.
-const LIST: &str = "known.jsonl";
+const LIST_FILE: &str = "known.jsonl";
 
 /// Lower limit on the assumed reproduction rate, because no number of clean runs refutes a rate of
 /// 0.
@@ -29,7 +29,7 @@ const RATE_MIN: f64 = 0.01;
 
 /// A failure that a campaign found, with its reproduction statistics.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Known {
+pub(crate) struct KnownFailure {
     /// Name of the failure group.
     pub(crate) name: String,
     #[serde(default)]
@@ -45,64 +45,68 @@ pub(crate) struct Known {
     pub(crate) aliases: Vec<String>,
 }
 
-impl Known {
-    fn new(name: &str, message: &str) -> Known {
-        Known { name: name.into(), message: message.into(), ..Known::default() }
+impl KnownFailure {
+    fn new(name: &str, message: &str) -> KnownFailure {
+        KnownFailure { name: name.into(), message: message.into(), ..KnownFailure::default() }
     }
 
     /// Returns how many consecutive clean runs refute the failure's reproduction rate.
-    pub(crate) fn needed(&self) -> u32 {
-        let (least, _) = wilson(self.hits, self.runs);
-        runs_to_refute(least.max(RATE_MIN))
+    pub(crate) fn clean_runs_needed(&self) -> u32 {
+        let (rate_min, _) = wilson_interval(self.hits, self.runs);
+        runs_to_refute(rate_min.max(RATE_MIN))
     }
 
     /// Returns how many more clean runs are needed to confirm a fix.
-    pub(crate) fn to_go(&self) -> u32 {
-        self.needed().saturating_sub(self.clean)
+    pub(crate) fn clean_runs_remaining(&self) -> u32 {
+        self.clean_runs_needed().saturating_sub(self.clean)
     }
 
     /// Records a recurrence, which moves the clean runs since the last one into the rate.
-    fn came(&mut self, is_repetition: bool) {
-        self.runs += self.clean + u32::from(is_repetition);
-        self.hits += u32::from(is_repetition);
+    fn record_recurrence(&mut self, is_rerun: bool) {
+        self.runs += self.clean + u32::from(is_rerun);
+        self.hits += u32::from(is_rerun);
         self.clean = 0;
     }
 
     /// Returns whether the failure has exactly this name, or its hash if the list was built from
     /// plan files.
-    fn is_named(&self, name: &str) -> bool {
-        self.name == name || self.name == coverage::name(name)
+    fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.name == coverage::short_hash(name)
     }
 
     /// Returns whether `name` denotes this failure, even in another release's wording.
-    pub(crate) fn is(&self, name: &str) -> bool {
-        self.is_named(name) || identity(&self.name) == identity(name)
+    pub(crate) fn matches_group(&self, name: &str) -> bool {
+        self.has_name(name) || stable_group_id(&self.name) == stable_group_id(name)
     }
 
     /// Returns whether the corpus file `plan` is one of this failure's plans.
-    pub(super) fn owns(&self, plan: &Path) -> bool {
+    pub(super) fn owns_plan(&self, plan: &Path) -> bool {
         let file = plan.file_name().unwrap_or_default().to_string_lossy();
         let hash = file.strip_prefix("failed-").and_then(|rest| rest.split('-').next());
         hash.is_some_and(|hash| self.has_hash(hash))
     }
 
     fn has_hash(&self, hash: &str) -> bool {
-        hash == coverage::name(&self.name)
+        hash == coverage::short_hash(&self.name)
             || hash == self.name
             || self.aliases.iter().any(|alias| alias == hash)
     }
 
     /// Returns whether `record` is a replay of one of this failure's plans.
-    fn is_replayed_by(&self, record: &Record) -> bool {
-        record.why == Why::Corpus && record.plan_file().is_some_and(|plan| self.owns(plan))
+    fn is_replayed_by(&self, record: &RunRecord) -> bool {
+        record.why == RunPurpose::Corpus
+            && record.plan_file().is_some_and(|plan| self.owns_plan(plan))
     }
 
     /// If only the hash of the name is known, takes the name from a replay that reproduced the
     /// failure. A hash alone stops matching once a release rewords the message.
-    pub(super) fn identify<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) {
+    pub(super) fn recover_name<'a>(
+        &mut self,
+        records: impl Iterator<Item = &'a RunRecord> + Clone,
+    ) {
         let is_hash = self.name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let mut groups = records.clone().filter_map(|record| record.group.as_deref());
-        if !is_hash || groups.any(|group| self.is_named(group)) {
+        if !is_hash || groups.any(|group| self.has_name(group)) {
             return;
         }
         let replays = records.filter(|record| self.is_replayed_by(record));
@@ -112,15 +116,15 @@ impl Known {
     }
 
     /// Adds a campaign's clean replays. Also returns the reason if there were none to add.
-    pub(super) fn after<'a>(
+    pub(super) fn with_clean_runs<'a>(
         mut self,
-        records: impl Iterator<Item = &'a Record>,
-    ) -> (Known, Option<String>) {
-        let runs: Vec<&Record> = records.filter(|record| self.is_replayed_by(record)).collect();
+        records: impl Iterator<Item = &'a RunRecord>,
+    ) -> (KnownFailure, Option<String>) {
+        let runs: Vec<&RunRecord> = records.filter(|record| self.is_replayed_by(record)).collect();
         let n_clean = runs.iter().filter(|run| run.verdict == Some(Verdict::Valid)).count();
-        let why = match (runs.last(), n_clean) {
+        let reason = match (runs.last(), n_clean) {
             (None, _) => Some("this campaign did not rerun any plan of the known failure".into()),
-            (Some(last), 0) if last.is_undecided() => Some(format!(
+            (Some(last), 0) if last.is_inconclusive() => Some(format!(
                 "this campaign reran the plans of the known failure, but the runs were \
                  inconclusive: {}",
                 last.message
@@ -128,74 +132,76 @@ impl Known {
             _ => None,
         };
         self.clean += u32::try_from(n_clean).unwrap_or(u32::MAX);
-        (self, why)
+        (self, reason)
     }
 }
 
 /// A line of the known-failures file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Line {
-    Known(Known),
+enum KnownFailureLine {
+    Known(KnownFailure),
     /// A comment or an unparsable line, which is preserved verbatim.
-    Other(String),
+    Verbatim(String),
 }
 
-impl Line {
-    fn of(text: &str) -> Line {
+impl KnownFailureLine {
+    fn parse(text: &str) -> KnownFailureLine {
         match codec::from_json(text) {
-            Ok(known) => Line::Known(known),
-            Err(_) => Line::Other(text.to_owned()),
+            Ok(known) => KnownFailureLine::Known(known),
+            Err(_) => KnownFailureLine::Verbatim(text.to_owned()),
         }
     }
 
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         match self {
-            Line::Known(known) => codec::json(known),
-            Line::Other(text) => text.clone(),
+            KnownFailureLine::Known(known) => codec::to_json(known),
+            KnownFailureLine::Verbatim(text) => text.clone(),
         }
     }
 }
 
 /// Finds the failure with exactly this name, or else with another release's wording of it.
-fn called<'a>(lines: &'a mut [Line], name: &str) -> Option<&'a mut Known> {
-    let find = |is_it: fn(&Known, &str) -> bool| {
-        lines.iter().position(|line| matches!(line, Line::Known(known) if is_it(known, name)))
+fn find_by_name<'a>(lines: &'a mut [KnownFailureLine], name: &str) -> Option<&'a mut KnownFailure> {
+    let find = |predicate: fn(&KnownFailure, &str) -> bool| {
+        lines.iter().position(
+            |line| matches!(line, KnownFailureLine::Known(known) if predicate(known, name)),
+        )
     };
-    let place = find(Known::is_named).or_else(|| find(Known::is))?;
-    match &mut lines[place] {
-        Line::Known(known) => Some(known),
-        Line::Other(_) => None,
+    let index = find(KnownFailure::has_name).or_else(|| find(KnownFailure::matches_group))?;
+    match &mut lines[index] {
+        KnownFailureLine::Known(known) => Some(known),
+        KnownFailureLine::Verbatim(_) => None,
     }
 }
 
 /// The known-failures file of a corpus.
 #[derive(Debug, Clone)]
-pub(crate) struct List {
-    folder: PathBuf,
+pub(crate) struct KnownFailureList {
+    dir: PathBuf,
 }
 
-impl List {
-    pub(crate) fn in_corpus(folder: &Path) -> List {
-        List { folder: folder.to_owned() }
+impl KnownFailureList {
+    pub(crate) fn from_corpus_dir(dir: &Path) -> KnownFailureList {
+        KnownFailureList { dir: dir.to_owned() }
     }
 
     pub(super) fn path(&self) -> PathBuf {
-        self.folder.join(LIST)
+        self.dir.join(LIST_FILE)
     }
 
-    fn lines(&self) -> Result<Vec<Line>> {
+    fn read_lines(&self) -> Result<Vec<KnownFailureLine>> {
         let path = self.path();
         match codec::read_file(&path) {
-            Ok(text) => Ok(text.lines().map(Line::of).collect()),
+            Ok(text) => Ok(text.lines().map(KnownFailureLine::parse).collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
     /// Returns the known failure that the corpus file `plan` belongs to, and the list that has it.
-    pub(crate) fn of_plan(plan: &Path) -> Option<(List, Known)> {
-        let list = List::in_corpus(plan.parent()?);
-        let known = list.read().ok()?.into_iter().find(|known| known.owns(plan))?;
+    pub(crate) fn find_for_plan(plan: &Path) -> Option<(KnownFailureList, KnownFailure)> {
+        let list = KnownFailureList::from_corpus_dir(plan.parent()?);
+        let known = list.read().ok()?.into_iter().find(|known| known.owns_plan(plan))?;
         Some((list, known))
     }
 
@@ -208,13 +214,14 @@ impl List {
     ///
     /// # Errors
     /// If a line cannot be parsed, because it may have been a failure.
-    pub(crate) fn read(&self) -> Result<Vec<Known>> {
+    pub(crate) fn read(&self) -> Result<Vec<KnownFailure>> {
         let mut all = Vec::new();
-        for (number, line) in (1..).zip(self.lines()?) {
+        for (number, line) in (1..).zip(self.read_lines()?) {
             match line {
-                Line::Known(known) => all.push(known),
-                Line::Other(text) if text.trim().is_empty() || text.starts_with('#') => {}
-                Line::Other(_) => {
+                KnownFailureLine::Known(known) => all.push(known),
+                KnownFailureLine::Verbatim(text)
+                    if text.trim().is_empty() || text.starts_with('#') => {}
+                KnownFailureLine::Verbatim(_) => {
                     let path = self.path();
                     return Err(usage(
                         format!("cannot parse {}, line {number}", path.display()),
@@ -227,56 +234,62 @@ impl List {
     }
 
     /// Rewrites the file atomically under an exclusive lock, because campaigns may share a corpus.
-    fn change(&self, change: impl FnOnce(&mut Vec<Line>)) -> Result<()> {
-        let folder = File::open(&self.folder).context("cannot open the corpus directory")?;
-        let _alone = Flock::lock(folder, FlockArg::LockExclusive)
+    fn update(&self, change: impl FnOnce(&mut Vec<KnownFailureLine>)) -> Result<()> {
+        let dir = File::open(&self.dir).context("cannot open the corpus directory")?;
+        let _lock = Flock::lock(dir, FlockArg::LockExclusive)
             .map_err(|(_, error)| error)
             .context("cannot lock the corpus directory")?;
-        let mut lines = self.lines()?;
+        let mut lines = self.read_lines()?;
         change(&mut lines);
-        let text: String = lines.iter().map(|line| line.text() + "\n").collect();
-        let beside = self.folder.join(format!("{LIST}.new"));
+        let text: String = lines.iter().map(|line| line.to_text() + "\n").collect();
+        let temp_path = self.dir.join(format!("{LIST_FILE}.new"));
         // Sync before the rename, or a crash could leave an empty list and lose all known failures.
-        File::create(&beside)
+        File::create(&temp_path)
             .and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-            .and_then(|()| fs::rename(&beside, self.path()))
+            .and_then(|()| fs::rename(&temp_path, self.path()))
             .with_context(|| format!("cannot write {}", self.path().display()))
     }
 
     /// Creates the list from pairs of name and message.
-    pub(super) fn begin(&self, failures: &[(String, String)]) -> Result<()> {
-        let known = |(name, message): &(String, String)| Line::Known(Known::new(name, message));
-        self.change(|lines| lines.extend(failures.iter().map(known)))
+    pub(super) fn initialise(&self, failures: &[(String, String)]) -> Result<()> {
+        let known = |(name, message): &(String, String)| {
+            KnownFailureLine::Known(KnownFailure::new(name, message))
+        };
+        self.update(|lines| lines.extend(failures.iter().map(known)))
     }
 
     /// Updates the list with a run's result. `repeated` names the failure whose plan the run
     /// replayed, if any.
-    pub(super) fn learn(&self, repeated: Option<&str>, record: &Record) -> Result<()> {
+    pub(super) fn record_run(&self, repeated: Option<&str>, record: &RunRecord) -> Result<()> {
         let is_hit = record.group.is_some();
         let is_clean = repeated.is_some() && record.verdict == Some(Verdict::Valid);
         let Some(name) = record.group.as_deref().or(repeated).filter(|_| is_hit || is_clean) else {
             return Ok(());
         };
-        self.change(|lines| {
-            if called(lines, name).is_none()
-                && let Some(known) = repeated.and_then(|repeated| called(lines, repeated))
+        self.update(|lines| {
+            if find_by_name(lines, name).is_none()
+                && let Some(known) = repeated.and_then(|repeated| find_by_name(lines, repeated))
             {
-                known.identify(std::iter::once(record));
+                known.recover_name(std::iter::once(record));
             }
-            match called(lines, name) {
+            match find_by_name(lines, name) {
                 Some(known) if is_hit => {
-                    known.came(repeated.is_some_and(|it| known.is(it) || known.has_hash(it)));
+                    known.record_recurrence(
+                        repeated.is_some_and(|it| known.matches_group(it) || known.has_hash(it)),
+                    );
                     known.message.clone_from(&record.message);
                     // A reworded failure keeps its old name, because its plan files are named after
                     // it.
-                    if known.is_named(name) {
+                    if known.has_name(name) {
                         name.clone_into(&mut known.name);
-                    } else if !known.has_hash(&coverage::name(name)) {
-                        known.aliases.push(coverage::name(name));
+                    } else if !known.has_hash(&coverage::short_hash(name)) {
+                        known.aliases.push(coverage::short_hash(name));
                     }
                 }
                 Some(known) => known.clean += 1,
-                None if is_hit => lines.push(Line::Known(Known::new(name, &record.message))),
+                None if is_hit => {
+                    lines.push(KnownFailureLine::Known(KnownFailure::new(name, &record.message)))
+                }
                 None => {}
             }
         })
@@ -286,118 +299,121 @@ impl List {
     ///
     /// # Errors
     /// If the list cannot be written.
-    pub(crate) fn settle(&self, name: &str) -> Result<bool> {
-        let mut is_there = false;
-        self.change(|lines| {
-            if let Some(known) = called(lines, name) {
-                known.clean += known.to_go();
-                is_there = true;
+    pub(crate) fn mark_fixed(&self, name: &str) -> Result<bool> {
+        let mut found = false;
+        self.update(|lines| {
+            if let Some(known) = find_by_name(lines, name) {
+                known.clean += known.clean_runs_remaining();
+                found = true;
             }
         })?;
-        Ok(is_there)
+        Ok(found)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::store::tests::record;
+    use super::super::store::tests::sample_record;
     use super::*;
 
     const NAME: &str = "raft: rule";
 
-    fn list() -> (tempfile::TempDir, List) {
-        let folder = tempfile::tempdir().unwrap();
-        let list = List::in_corpus(folder.path());
-        (folder, list)
+    fn empty_list() -> (tempfile::TempDir, KnownFailureList) {
+        let dir = tempfile::tempdir().unwrap();
+        let list = KnownFailureList::from_corpus_dir(dir.path());
+        (dir, list)
     }
 
-    fn only(list: &List) -> Known {
+    fn only_failure(list: &KnownFailureList) -> KnownFailure {
         let [known] = &list.read().unwrap()[..] else { panic!("one failure") };
         known.clone()
     }
 
     #[test]
-    fn clean_runs_add_up_until_they_refute_the_rate_at_which_it_came() {
-        let (_folder, list) = list();
-        list.learn(None, &record(0, Verdict::Invalid)).unwrap();
-        assert_eq!(only(&list).to_go(), 299, "nothing is known of its rate");
+    fn clean_runs_add_up_until_they_refute_the_reproduction_rate() {
+        let (_folder, list) = empty_list();
+        list.record_run(None, &sample_record(0, Verdict::Invalid)).unwrap();
+        assert_eq!(only_failure(&list).clean_runs_remaining(), 299, "nothing is known of its rate");
         for verdict in [Verdict::Invalid, Verdict::Valid, Verdict::Invalid, Verdict::Vacuous] {
-            list.learn(Some(NAME), &record(0, verdict)).unwrap();
+            list.record_run(Some(NAME), &sample_record(0, verdict)).unwrap();
         }
-        let known = only(&list);
+        let known = only_failure(&list);
         assert_eq!(
             (known.hits, known.runs, known.clean),
             (2, 3, 0),
             "the first one does not count"
         );
-        let needed = known.to_go();
+        let needed = known.clean_runs_remaining();
         for _ in 0..needed {
-            assert!(only(&list).to_go() > 0);
-            list.learn(Some(NAME), &record(0, Verdict::Valid)).unwrap();
+            assert!(only_failure(&list).clean_runs_remaining() > 0);
+            list.record_run(Some(NAME), &sample_record(0, Verdict::Valid)).unwrap();
         }
-        assert_eq!(only(&list).to_go(), 0);
+        assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
         // The search finds the failure again, so the clean runs were luck.
-        list.learn(None, &record(9, Verdict::Invalid)).unwrap();
-        let known = only(&list);
+        list.record_run(None, &sample_record(9, Verdict::Invalid)).unwrap();
+        let known = only_failure(&list);
         assert_eq!((known.hits, known.runs, known.clean), (2, 3 + needed, 0));
     }
 
     #[test]
-    fn a_failure_that_a_release_words_anew_is_not_another_one() {
-        let (_folder, list) = list();
-        let in_words = |words: &str| Record {
+    fn a_reworded_failure_is_still_the_same_failure() {
+        let (_folder, list) = empty_list();
+        let in_words = |words: &str| RunRecord {
             group: Some(format!("raft: trace T8: {words}")),
-            ..record(0, Verdict::Invalid)
+            ..sample_record(0, Verdict::Invalid)
         };
-        list.learn(None, &in_words("n# committed entry #")).unwrap();
-        let before = only(&list);
+        list.record_run(None, &in_words("n# committed entry #")).unwrap();
+        let before = only_failure(&list);
         let anew = in_words("two leaders committed at #");
-        list.learn(Some(&before.name), &anew).unwrap();
-        let known = only(&list);
+        list.record_run(Some(&before.name), &anew).unwrap();
+        let known = only_failure(&list);
         assert_eq!((known.hits, known.runs), (1, 1));
         assert_eq!(known.name, before.name, "it still owns its plans");
-        assert!(list.settle(anew.group.as_deref().unwrap()).unwrap());
-        assert_eq!(only(&list).to_go(), 0);
+        assert!(list.mark_fixed(anew.group.as_deref().unwrap()).unwrap());
+        assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
     }
 
     #[test]
     fn a_reworded_failure_owns_the_plans_that_were_stored_under_either_name() {
         let old = "store: crash: node n# ended by itself at # s: signal # (SIGABRT)";
         let new = "store: crash: node n# exited unexpectedly at # s: signal # (SIGABRT)";
-        let plan = |name| format!("corpus/failed-{}-0.json", coverage::name(name));
-        let replay = Record {
-            why: Why::Corpus,
+        let plan = |name| format!("corpus/failed-{}-0.json", coverage::short_hash(name));
+        let replay = RunRecord {
+            why: RunPurpose::Corpus,
             words: vec![format!("--plan={}", plan(old))],
             group: Some(new.into()),
-            ..record(0, Verdict::Invalid)
+            ..sample_record(0, Verdict::Invalid)
         };
         // A corpus of release 0.1 has only the hash of the name.
-        for stored in [old.to_owned(), coverage::name(old)] {
-            let (_folder, list) = list();
+        for stored in [old.to_owned(), coverage::short_hash(old)] {
+            let (_folder, list) = empty_list();
             let line = format!(r#"{{"name":"{stored}","hits":15,"runs":16,"clean":3}}"#);
             fs::write(list.path(), line).unwrap();
-            list.learn(Some(&stored), &replay).unwrap();
-            let known = only(&list);
+            list.record_run(Some(&stored), &replay).unwrap();
+            let known = only_failure(&list);
             assert_eq!((known.hits, known.runs, known.clean), (16, 20, 0), "{stored}");
-            assert!([old, new].iter().all(|name| known.owns(Path::new(&plan(name)))), "{known:?}");
-            assert!(!known.owns(Path::new(&plan("store: crash: SIGSEGV"))));
+            assert!(
+                [old, new].iter().all(|name| known.owns_plan(Path::new(&plan(name)))),
+                "{known:?}"
+            );
+            assert!(!known.owns_plan(Path::new(&plan("store: crash: SIGSEGV"))));
         }
     }
 
     #[test]
-    fn a_person_and_a_mended_bug_settle_a_failure() {
-        let (folder, list) = list();
-        list.learn(None, &record(0, Verdict::Invalid)).unwrap();
-        assert!(list.settle(NAME).unwrap() && !list.settle("raft: other").unwrap());
-        assert_eq!(only(&list).to_go(), 0);
-        let path = folder.path().join(LIST);
+    fn a_confirmed_fix_or_a_commented_line_resolves_a_failure() {
+        let (dir, list) = empty_list();
+        list.record_run(None, &sample_record(0, Verdict::Invalid)).unwrap();
+        assert!(list.mark_fixed(NAME).unwrap() && !list.mark_fixed("raft: other").unwrap());
+        assert_eq!(only_failure(&list).clean_runs_remaining(), 0);
+        let path = dir.path().join(LIST_FILE);
         let line = fs::read_to_string(&path).unwrap();
         fs::write(&path, format!("#{line}")).unwrap();
         assert!(list.read().unwrap().is_empty());
-        list.learn(Some(NAME), &record(0, Verdict::Valid)).unwrap();
+        list.record_run(Some(NAME), &sample_record(0, Verdict::Valid)).unwrap();
         assert!(fs::read_to_string(&path).unwrap().starts_with('#'), "the line stays");
-        list.learn(None, &record(1, Verdict::Invalid)).unwrap();
-        assert_eq!(only(&list).clean, 0, "it came again, and is known again");
+        list.record_run(None, &sample_record(1, Verdict::Invalid)).unwrap();
+        assert_eq!(only_failure(&list).clean, 0, "it came again, and is known again");
         fs::write(&path, &line[..20]).unwrap();
         assert!(format!("{:#}", list.read().unwrap_err()).contains("line 1"));
     }

@@ -12,34 +12,43 @@
 //! A campaign also tests itself with a *canary*, a setting that is known to be broken. If the
 //! canary is not caught, the campaign proves nothing.
 
-mod alike;
 mod batch;
+mod compress;
 mod corpus;
-pub(crate) mod draw;
+mod driver;
+mod evaluation;
+mod executor;
+pub(crate) mod generate;
 mod groups;
-mod judge;
-mod keep;
 pub(crate) mod known;
-mod next;
-mod night;
 pub(crate) mod page;
-mod player;
 mod read;
 mod record;
+mod regroup;
 pub(crate) mod report;
-mod seldom;
-mod shrunk;
-mod smaller;
+mod scheduler;
+mod shrink_queue;
+mod shrink_record;
+mod state_counts;
 mod store;
 mod systems;
 
-pub(crate) use self::batch::{Batch, Task};
-pub(crate) use self::groups::Group;
-pub(crate) use self::judge::Judged;
-pub use self::night::{Options, Played, Share, Tuning, play, play_tuned};
-pub(crate) use self::read::{Lines, read_all, read_known, read_night};
-pub(crate) use self::record::{Record, RunId, Why};
+pub(crate) use self::batch::{BatchPurpose, BatchRecord};
+pub use self::driver::{
+    CampaignOutcome, CampaignShard, FuzzOptions, FuzzTuning, run_campaign, run_campaign_tuned,
+};
+pub(crate) use self::evaluation::CampaignResult;
+pub(crate) use self::groups::FailureGroup;
+pub(crate) use self::read::{CampaignRecords, read_known_failures, read_manifest, read_shards};
+pub(crate) use self::record::{RunId, RunPurpose, RunRecord};
 #[cfg(test)]
-pub(crate) use self::shrunk::Small;
-pub(crate) use self::store::{Began, Night};
+pub(crate) use self::shrink_record::MinimisedPlan;
+pub(crate) use self::store::{CampaignManifest, CampaignStart};
 pub(crate) use self::systems::SystemRuns;
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    CampaignOutcome as Played, CampaignShard as Share, FuzzOptions as Options,
+    FuzzTuning as Tuning, run_campaign as play, run_campaign_tuned as play_tuned,
+};

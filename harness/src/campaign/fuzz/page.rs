@@ -4,108 +4,115 @@ use std::path::Path;
 
 use maud::{Markup, html};
 
-use crate::campaign::fuzz::report::{canary, headline, rate, scenes};
-use crate::campaign::fuzz::{Group, Judged, SystemRuns};
-use crate::report::links::{link, of_run};
-use crate::report::page::{Kind, cells, frame, sentence, table};
-use crate::report::run_page::{pill, sign};
-use crate::report::words::{count, plural, shown, significant_percent};
+use crate::campaign::fuzz::report::{
+    describe_active_faults, describe_canary, describe_reproduction_rate, headline,
+};
+use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRuns};
+use crate::report::formatting::{escape_text, format_count, plural, significant_percent};
+use crate::report::links::{relative_url, run_links};
+use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
+use crate::report::run_page::{verdict_badge, verdict_style};
 use crate::results::coverage::{describe_rare, rare_states};
 
 /// Renders the HTML report, with links to the failed runs relative to the directory `out`.
-pub(crate) fn html(night: &Judged, out: &Path) -> String {
+pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
     let sections = [
-        ("Failures", "failures", failures(night, out)),
-        ("Upper bounds on the violation rate", "proof", proof(night)),
-        ("Faults that took effect", "faults", faults(night)),
-        ("Rare states", "states", states(night)),
-        ("Inconclusive runs", "undecided", undecided(night)),
+        ("Failures", "failures", failures_section(campaign, out)),
+        ("Upper bounds on the violation rate", "proof", rate_bounds_section(campaign)),
+        ("Faults that took effect", "faults", faults_section(campaign)),
+        ("Rare states", "states", rare_states_section(campaign)),
+        ("Inconclusive runs", "undecided", inconclusive_section(campaign)),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
-    let (mark, token) = sign(night.verdict);
+    let (mark, css_class) = verdict_style(campaign.verdict);
     let main = html! {
         main {
             p.crumb {
                 b { "squall" }
                 span { "fuzz" }
-                span { "seed " (night.seed) }
-                span { "version " (night.version) }
+                span { "seed " (campaign.seed) }
+                span { "version " (campaign.version) }
             }
             h1 {
-                span class=(token) { (mark) " " (night.verdict.word().to_uppercase()) }
-                b { (sentence(&headline(night))) }
+                span class=(css_class) { (mark) " " (campaign.verdict.label().to_uppercase()) }
+                b { (to_sentence(&headline(campaign))) }
             }
             dl.facts {
-                @for (name, value, detail) in facts(night) {
+                @for (name, value, detail) in headline_stats(campaign) {
                     div { dt { (name) } dd { b { (value) } " " (detail) } }
                 }
             }
             nav {
                 @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } }
-                (pill(night.verdict))
+                (verdict_badge(campaign.verdict))
             }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
         }
     };
-    frame(&format!("{}: fuzz, seed {}", night.verdict, night.seed), Kind::Still, &main)
+    render_document(
+        &format!("{}: fuzz, seed {}", campaign.verdict, campaign.seed),
+        PageKind::Static,
+        &main,
+    )
 }
 
-fn facts(night: &Judged) -> Vec<(&'static str, String, String)> {
+fn headline_stats(campaign: &CampaignResult) -> Vec<(&'static str, String, String)> {
     let runs = |simulated: bool| -> u64 {
-        let tier = night.systems.iter().filter(|runs| runs.simulated == simulated);
-        tier.map(|runs| u64::from(runs.all())).sum()
+        let tier = campaign.systems.iter().filter(|runs| runs.simulated == simulated);
+        tier.map(|runs| u64::from(runs.total())).sum()
     };
-    let undecided: u64 = night.undecided.values().map(|runs| u64::from(*runs)).sum();
-    let failed = night.systems.iter().filter(|it| !it.simulated).map(|it| u64::from(it.invalid));
-    let of_all = |all: u64| format!("of {}", plural(all, "run"));
+    let n_inconclusive: u64 = campaign.undecided.values().map(|runs| u64::from(*runs)).sum();
+    let failed = campaign.systems.iter().filter(|it| !it.simulated).map(|it| u64::from(it.invalid));
+    let out_of = |all: u64| format!("of {}", plural(all, "run"));
     let mut facts = vec![
-        ("Failures", count(night.groups.len() as u64), "distinct".into()),
-        ("Failed runs", count(failed.sum()), of_all(runs(false))),
-        ("Inconclusive", count(undecided), of_all(runs(false) + runs(true))),
-        ("Canary", canary(night), "a deliberately broken configuration".into()),
+        ("Failures", format_count(campaign.groups.len() as u64), "distinct".into()),
+        ("Failed runs", format_count(failed.sum()), out_of(runs(false))),
+        ("Inconclusive", format_count(n_inconclusive), out_of(runs(false) + runs(true))),
+        ("Canary", describe_canary(campaign), "a deliberately broken configuration".into()),
     ];
     if runs(true) > 0 {
-        facts.push(("Simulated", count(runs(true)), "runs".into()));
+        facts.push(("Simulated", format_count(runs(true)), "runs".into()));
     }
-    if !night.missing_shards.is_empty() {
-        let missing: Vec<String> = night.missing_shards.iter().map(u32::to_string).collect();
+    if !campaign.missing_shards.is_empty() {
+        let missing: Vec<String> = campaign.missing_shards.iter().map(u32::to_string).collect();
         facts.push(("Shards", "missing".into(), missing.join(", ")));
     }
     facts
 }
 
-fn failures(night: &Judged, out: &Path) -> Markup {
-    html! { @for group in &night.groups { (failure(group, out)) } }
+fn failures_section(campaign: &CampaignResult, out: &Path) -> Markup {
+    html! { @for group in &campaign.groups { (render_failure(group, out)) } }
 }
 
 /// Renders one failure group, with the commands that reproduce it.
-fn failure(group: &Group, out: &Path) -> Markup {
-    let for_ever = group.for_ever.as_ref().filter(|command| **command != group.command);
-    let small = group.small.as_ref();
-    let (repeat, takes) = group.repeat();
+fn render_failure(group: &FailureGroup, out: &Path) -> Markup {
+    let sim_command = group.for_ever.as_ref().filter(|command| **command != group.command);
+    let minimised = group.small.as_ref();
+    let (repeat, effort) = group.reproduce_command();
     let commands = [
         ("Reproduce", Some(&repeat)),
-        ("Reproduce deterministically in the simulator", for_ever),
-        ("Run the minimized plan", small.map(|small| &small.command)),
+        ("Reproduce deterministically in the simulator", sim_command),
+        ("Run the minimized plan", minimised.map(|minimised| &minimised.command)),
     ];
-    let plan = small.and_then(|small| link(out, Path::new(&small.plan)));
-    let run = group.folder.as_deref().or(small.and_then(|small| small.example.as_deref()));
+    let plan = minimised.and_then(|minimised| relative_url(out, Path::new(&minimised.plan)));
+    let run =
+        group.folder.as_deref().or(minimised.and_then(|minimised| minimised.example.as_deref()));
     html! {
-        h3 { @if group.is_new == Some(true) { span.pill.bad { "new" } " " } (shown(&group.said())) }
+        h3 { @if group.is_new == Some(true) { span.pill.bad { "new" } " " } (escape_text(&group.summary())) }
         p.links {
-            @if let Some(run) = run { (of_run(out, Path::new(run))) }
+            @if let Some(run) = run { (run_links(out, Path::new(run))) }
             @if let Some(plan) = plan { a href=(plan) { "minimized plan" } }
         }
-        p.why { "Rule: " (shown(&group.name)) }
-        @if group.sentence.is_some() { p.why { (sentence(&shown(&group.message))) } }
-        p.why { (sentence(&rate(group))) }
-        @if let Some(scenes) = scenes(group) { p.why { (sentence(&shown(&scenes))) } }
-        @if let Some(small) = small {
-            p.why { "The minimized plan has " (small.size) ". It failed in " (small.rate.text()) "." }
-            @for line in small.faults.iter().chain(&small.witness) { p.why { (shown(line)) } }
+        p.why { "Rule: " (escape_text(&group.name)) }
+        @if group.sentence.is_some() { p.why { (to_sentence(&escape_text(&group.message))) } }
+        p.why { (to_sentence(&describe_reproduction_rate(group))) }
+        @if let Some(scenes) = describe_active_faults(group) { p.why { (to_sentence(&escape_text(&scenes))) } }
+        @if let Some(minimised) = minimised {
+            p.why { "The minimized plan has " (minimised.size) ". It failed in " (minimised.rate.describe()) "." }
+            @for line in minimised.faults.iter().chain(&minimised.witness) { p.why { (escape_text(line)) } }
         }
-        @if let Some(takes) = takes { p.why { "To reproduce this failure, " (takes) "." } }
-        @if let Some(how_far) = &group.how_far { p.why { (sentence(&shown(how_far))) } }
+        @if let Some(effort) = effort { p.why { "To reproduce this failure, " (effort) "." } }
+        @if let Some(how_far) = &group.how_far { p.why { (to_sentence(&escape_text(how_far))) } }
         dl.commands {
             @for (name, command) in commands {
                 @if let Some(command) = command {
@@ -119,12 +126,12 @@ fn failure(group: &Group, out: &Path) -> Markup {
     }
 }
 
-fn name(runs: &SystemRuns) -> String {
-    format!("{}{}", shown(&runs.release), if runs.simulated { ", simulated" } else { "" })
+fn system_label(runs: &SystemRuns) -> String {
+    format!("{}{}", escape_text(&runs.release), if runs.simulated { ", simulated" } else { "" })
 }
 
 /// Renders the table of upper bounds on each system's violation rate.
-fn proof(night: &Judged) -> Markup {
+fn rate_bounds_section(campaign: &CampaignResult) -> Markup {
     let titles = [
         "system",
         "valid",
@@ -134,12 +141,12 @@ fn proof(night: &Judged) -> Markup {
         "counting inconclusive runs as violations",
         "estimated share of new cluster states in one more run",
     ];
-    let rows = night.systems.iter().map(|runs| {
+    let rows = campaign.systems.iter().map(|runs| {
         let texts = [
-            name(runs),
-            count(runs.valid.into()),
-            count(runs.invalid.into()),
-            count(runs.undecided.into()),
+            system_label(runs),
+            format_count(runs.valid.into()),
+            format_count(runs.invalid.into()),
+            format_count(runs.undecided.into()),
             format!("below {}", significant_percent(runs.rate_at_most)),
             format!("below {}", significant_percent(runs.rate_at_most_with_undecided)),
             runs.unseen.map_or_else(
@@ -147,10 +154,10 @@ fn proof(night: &Judged) -> Markup {
                 |unseen| format!("about {}", significant_percent(unseen)),
             ),
         ];
-        (cells(texts), runs.invalid > 0)
+        (text_cells(texts), runs.invalid > 0)
     });
     html! {
-        (table(titles, rows))
+        (html_table(titles, rows))
         p.note {
             "Rates are computed from randomly generated runs only. Coverage-guided runs, reruns \
              and corpus replays are "
@@ -159,58 +166,61 @@ fn proof(night: &Judged) -> Markup {
     }
 }
 
-fn faults(night: &Judged) -> Markup {
-    let rows = night.systems.iter().map(|runs| {
-        let kinds = runs.faults.iter().map(|(kind, number)| format!("{kind} {}", count(*number)));
+fn faults_section(campaign: &CampaignResult) -> Markup {
+    let rows = campaign.systems.iter().map(|runs| {
+        let kinds =
+            runs.faults.iter().map(|(kind, number)| format!("{kind} {}", format_count(*number)));
         let kinds = kinds.collect::<Vec<_>>().join(", ");
         let kinds = if kinds.is_empty() { "none".to_owned() } else { kinds };
-        (cells([name(runs), kinds]), false)
+        (text_cells([system_label(runs), kinds]), false)
     });
-    table(["system", "faults"], rows)
+    html_table(["system", "faults"], rows)
 }
 
-fn states(night: &Judged) -> Markup {
-    let of = |runs: &SystemRuns| -> Vec<([Markup; 3], bool)> {
+fn rare_states_section(campaign: &CampaignResult) -> Markup {
+    let rows_for = |runs: &SystemRuns| -> Vec<([Markup; 3], bool)> {
         let row = |state: &&str| {
             let times = match runs.rare.get(*state) {
                 Some(times) => format!("in {}", plural(*times, "run")),
                 None => "never".to_owned(),
             };
-            (cells([name(runs), describe_rare(state).to_owned(), times]), false)
+            (text_cells([system_label(runs), describe_rare(state).to_owned(), times]), false)
         };
         rare_states(&runs.system).iter().map(row).collect()
     };
-    let rows: Vec<_> = night.systems.iter().flat_map(of).collect();
+    let rows: Vec<_> = campaign.systems.iter().flat_map(rows_for).collect();
     if rows.is_empty() {
         return Markup::default();
     }
-    table(["system", "state", "reached"], rows.into_iter())
+    html_table(["system", "state", "reached"], rows.into_iter())
 }
 
-fn undecided(night: &Judged) -> Markup {
-    if night.undecided.is_empty() {
+fn inconclusive_section(campaign: &CampaignResult) -> Markup {
+    if campaign.undecided.is_empty() {
         return Markup::default();
     }
-    let rows = night.undecided.iter();
-    table(
+    let rows = campaign.undecided.iter();
+    html_table(
         ["runs", "why"],
-        rows.map(|(why, runs)| (cells([count((*runs).into()), shown(why)]), false)),
+        rows.map(|(why, runs)| {
+            (text_cells([format_count((*runs).into()), escape_text(why)]), false)
+        }),
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::campaign::fuzz::report::tests::{failure, night};
+    use crate::campaign::fuzz::report::tests::{sample_campaign, sample_failure};
 
     #[test]
-    fn the_page_says_what_the_terminal_says_and_runs_nothing() {
-        let green = html(&night(Vec::new(), None), Path::new("."));
+    fn the_page_matches_the_terminal_report_and_has_no_scripts() {
+        let green = render_html(&sample_campaign(Vec::new(), None), Path::new("."));
         for part in ["No violation in 300 runs", "two leaders at once", "in 31 runs", "below 1.0 %"]
         {
             assert!(green.contains(part), "`{part}` is missing");
         }
-        let red = html(&night(vec![failure()], None), Path::new("."));
+        let red = render_html(&sample_campaign(vec![sample_failure()], None), Path::new("."));
         assert!(red.contains("squall sim raft --seed=4 --runs 1"));
         assert!(red.contains("squall run --plan results/fuzz-7/smaller/search-9/plan.toml"));
         assert!(red.contains("&lt;b&gt;|entry|") && !red.contains("<b>|entry|"), "text stays text");

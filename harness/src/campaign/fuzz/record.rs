@@ -5,12 +5,12 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use crate::results::coverage::Coverage;
+use crate::results::coverage::RunCoverage;
 
 /// The purpose of a run in a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Why {
+pub(crate) enum RunPurpose {
     /// A search for new failures. Only these runs count towards violation rates.
     Search,
     /// A rerun that measures a failure's reproduction rate.
@@ -23,17 +23,17 @@ pub(crate) enum Why {
     FromSimulator,
 }
 
-impl Why {
+impl RunPurpose {
     /// Returns whether a failure in such a run is a finding in its own right.
-    pub(crate) fn finds(self) -> bool {
-        matches!(self, Why::Search | Why::Corpus)
+    pub(crate) fn yields_findings(self) -> bool {
+        matches!(self, RunPurpose::Search | RunPurpose::Corpus)
     }
 }
 
 /// The stored result of one real run of a campaign.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
-    pub(crate) why: Why,
+pub(crate) struct RunRecord {
+    pub(crate) why: RunPurpose,
     /// The run's number among those with the same purpose. A rerun has the original run's number.
     pub(crate) number: u64,
     /// The attempt number, which distinguishes reruns and retries of one run.
@@ -66,7 +66,7 @@ pub(crate) struct Record {
     pub(crate) took_ms: u64,
     /// The run's coverage, listing only the abstract states that were rarely seen before.
     #[serde(default)]
-    pub(crate) coverage: Coverage,
+    pub(crate) coverage: RunCoverage,
     /// Total number of abstract states that the run reached.
     #[serde(default)]
     pub(crate) n_sights: u32,
@@ -76,9 +76,9 @@ pub(crate) struct Record {
 }
 
 /// Identifies a run within a campaign by purpose, number and attempt.
-pub(crate) type RunId = (Why, u64, u32);
+pub(crate) type RunId = (RunPurpose, u64, u32);
 
-impl Record {
+impl RunRecord {
     pub(crate) fn id(&self) -> RunId {
         (self.why, self.number, self.attempt)
     }
@@ -98,29 +98,33 @@ impl Record {
 
     /// Returns the plan file that the run replayed, or `None` if its plan was generated.
     pub(crate) fn plan_file(&self) -> Option<&Path> {
-        self.words.iter().find_map(|word| word.strip_prefix("--plan=")).map(Path::new)
+        self.words.iter().find_map(|arg| arg.strip_prefix("--plan=")).map(Path::new)
     }
 
     /// Returns whether the run is an unbiased random sample, and so counts towards rates.
-    pub(crate) fn is_sample(&self) -> bool {
-        self.why == Why::Search && !self.guided
+    pub(crate) fn is_random_sample(&self) -> bool {
+        self.why == RunPurpose::Search && !self.guided
     }
 
     /// Returns whether the run directory may be worth keeping: the run is a search or corpus run,
     /// or it reproduced a simulated failure.
-    pub(super) fn is_of_use(&self) -> bool {
-        self.why.finds() || (self.why == Why::FromSimulator && self.group.is_some())
+    pub(super) fn is_worth_keeping(&self) -> bool {
+        self.why.yields_findings()
+            || (self.why == RunPurpose::FromSimulator && self.group.is_some())
     }
 
     /// Returns whether this run failed under faults that were active in none of `others`. That
     /// hints at a different bug with the same message.
-    pub(super) fn is_elsewhere<'a>(&self, others: impl Iterator<Item = &'a Record>) -> bool {
-        let scene = &self.coverage.scene;
-        !scene.is_empty() && others.into_iter().all(|it| it.coverage.scene.is_disjoint(scene))
+    pub(super) fn has_disjoint_faults<'a>(
+        &self,
+        others: impl Iterator<Item = &'a RunRecord>,
+    ) -> bool {
+        let faults = &self.coverage.scene;
+        !faults.is_empty() && others.into_iter().all(|it| it.coverage.scene.is_disjoint(faults))
     }
 
     /// Returns whether the run is neither valid nor invalid.
-    pub(super) fn is_undecided(&self) -> bool {
+    pub(super) fn is_inconclusive(&self) -> bool {
         !matches!(self.verdict, Some(Verdict::Valid | Verdict::Invalid))
     }
 }

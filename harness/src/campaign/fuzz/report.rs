@@ -8,76 +8,77 @@ use anyhow::{Context, Result};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use squall_checker::sorting::LightSort as _;
 
-use crate::campaign::fuzz::known::Known;
-use crate::campaign::fuzz::{Group, Judged, SystemRuns};
-use crate::report::words::{
-    broken, confidence_interval, count, plural, shown, significant_percent, wrapped,
+use crate::campaign::fuzz::known::KnownFailure;
+use crate::campaign::fuzz::{CampaignResult, FailureGroup, SystemRuns};
+use crate::report::formatting::{
+    confidence_interval, escape_text, format_count, plural, significant_percent, wrap_line,
+    wrap_text,
 };
-use crate::sim::report::effects;
+use crate::sim::report::coverage_lines;
 
 /// Maximum number of active faults listed for a failure.
-const SCENES_MAX: usize = 4;
+const LISTED_FAULTS_MAX: usize = 4;
 
 /// Renders the campaign's summary for a terminal.
-pub(crate) fn text(night: &Judged) -> String {
+pub(crate) fn render_text(campaign: &CampaignResult) -> String {
     let mut text = String::new();
-    let verdict = night.verdict.to_string().to_uppercase();
-    text.push_str(&broken(&format!("{verdict}  {}", headline(night))));
-    for group in &night.groups {
-        let _ = writeln!(text, "  {}{}", news(group), shown(&group.name));
-        text.push_str(&wrapped(&shown(&group.said()), "    ", "    "));
+    let verdict = campaign.verdict.to_string().to_uppercase();
+    text.push_str(&wrap_line(&format!("{verdict}  {}", headline(campaign))));
+    for group in &campaign.groups {
+        let _ = writeln!(text, "  {}{}", new_prefix(group), escape_text(&group.name));
+        text.push_str(&wrap_text(&escape_text(&group.summary()), "    ", "    "));
         // The plain-language summary does not name the rule, so print the rule's message too.
         if group.sentence.is_some() {
-            text.push_str(&wrapped(&shown(&group.message), "    ", "    "));
+            text.push_str(&wrap_text(&escape_text(&group.message), "    ", "    "));
         }
-        text.push_str(&broken(&format!("    {}", rate(group))));
-        if let Some(scenes) = scenes(group) {
-            text.push_str(&broken(&format!("    {}", shown(&scenes))));
+        text.push_str(&wrap_line(&format!("    {}", describe_reproduction_rate(group))));
+        if let Some(faults) = describe_active_faults(group) {
+            text.push_str(&wrap_line(&format!("    {}", escape_text(&faults))));
         }
-        let (command, takes) = group.repeat();
-        let _ = writeln!(text, "    reproduce: `{command}`{}", in_brackets(takes));
+        let (command, effort) = group.reproduce_command();
+        let _ = writeln!(text, "    reproduce: `{command}`{}", parenthesise(effort));
         if let Some(command) = group.for_ever.as_ref().filter(|it| **it != group.command) {
             let _ = writeln!(text, "    reproduce deterministically: `{command}`");
         }
         if let Some(folder) = &group.folder {
-            let _ = writeln!(text, "    run directory: {}", shown(folder));
+            let _ = writeln!(text, "    run directory: {}", escape_text(folder));
         }
-        for line in smaller(group) {
-            text.push_str(&broken(&format!("    {}", shown(&line))));
+        for line in describe_minimised_plan(group) {
+            text.push_str(&wrap_line(&format!("    {}", escape_text(&line))));
         }
     }
     text.push('\n');
-    for (fact, more) in facts(night) {
-        text.push_str(&broken(&fact));
+    for (fact, more) in summary_items(campaign) {
+        text.push_str(&wrap_line(&fact));
         for line in more {
-            text.push_str(&broken(&format!("  {line}")));
+            text.push_str(&wrap_line(&format!("  {line}")));
         }
     }
     text
 }
 
 /// Returns the prefix that marks a failure as new, or an empty string.
-fn news(group: &Group) -> &'static str {
+fn new_prefix(group: &FailureGroup) -> &'static str {
     if group.is_new == Some(true) { "new: " } else { "" }
 }
 
 /// Returns the lines that describe a failure's minimised plan and the status of its shrinking.
-pub(crate) fn smaller(group: &Group) -> Vec<String> {
+pub(crate) fn describe_minimised_plan(group: &FailureGroup) -> Vec<String> {
     let mut lines = Vec::new();
-    if let Some(small) = &group.small {
-        lines.push(format!("minimized to {}", small.size));
-        lines.extend(small.faults.iter().map(|fault| format!("  {fault}")));
-        lines.extend(small.witness.iter().map(|witness| format!("  {witness}")));
-        lines.push(format!("  this plan failed in {}", small.rate.text()));
-        lines.push(format!("  run the minimized plan: `{}`", small.command));
+    if let Some(minimised) = &group.small {
+        lines.push(format!("minimized to {}", minimised.size));
+        lines.extend(minimised.faults.iter().map(|fault| format!("  {fault}")));
+        lines.extend(minimised.witness.iter().map(|witness| format!("  {witness}")));
+        lines.push(format!("  this plan failed in {}", minimised.rate.describe()));
+        lines.push(format!("  run the minimized plan: `{}`", minimised.command));
     }
     lines.extend(group.how_far.clone());
     lines
 }
 
 /// Renders the summary of one shard, which has no verdict until all shards are merged.
-pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
-    let (runs, groups) = (searched(night), night.groups.len() as u64);
+pub(crate) fn render_shard_summary(campaign: &CampaignResult, out: &Path) -> String {
+    let (runs, groups) = (total_runs(campaign), campaign.groups.len() as u64);
     format!(
         "{}, {} of similar failures; to get a verdict, merge all shards: `squall merge {}`\n",
         plural(runs, "run"),
@@ -87,22 +88,27 @@ pub(crate) fn of_shard(night: &Judged, out: &Path) -> String {
 }
 
 /// Renders the campaign's summary as Markdown, for a CI step summary or a pull request comment.
-pub(crate) fn markdown(night: &Judged) -> String {
-    let mut text = format!("## Squall: {}\n\n{}.\n\n", night.verdict, headline(night));
-    if !night.groups.is_empty() {
+pub(crate) fn render_markdown(campaign: &CampaignResult) -> String {
+    let mut text = format!("## Squall: {}\n\n{}.\n\n", campaign.verdict, headline(campaign));
+    if !campaign.groups.is_empty() {
         text.push_str("| failure | runs | reproduced | command |\n|---|---|---|---|\n");
-        for group in &night.groups {
+        for group in &campaign.groups {
             let cells = [
-                format!("{}{}<br>{}", news(group), cell(&group.name), cell(&group.said())),
-                count(group.hits.into()),
+                format!(
+                    "{}{}<br>{}",
+                    new_prefix(group),
+                    escape_table_cell(&group.name),
+                    escape_table_cell(&group.summary())
+                ),
+                format_count(group.hits.into()),
                 format!("{} of {}", group.again.0, group.again.1),
-                commands(group),
+                markdown_commands(group),
             ];
             let _ = writeln!(text, "| {} |", cells.join(" | "));
         }
         text.push('\n');
     }
-    for (fact, more) in facts(night) {
+    for (fact, more) in summary_items(campaign) {
         let _ = writeln!(text, "- {fact}");
         for line in more {
             let _ = writeln!(text, "  - {line}");
@@ -112,14 +118,15 @@ pub(crate) fn markdown(night: &Judged) -> String {
 }
 
 /// Formats the commands that reproduce the original failure and run its minimised plan.
-fn commands(group: &Group) -> String {
-    let small = group.small.as_ref();
-    let small = small.map(|it| format!("<br>{}: `{}`", cell(&it.size), it.command));
-    let (command, takes) = group.repeat();
-    format!("`{command}`{}{}", in_brackets(takes), small.unwrap_or_default())
+fn markdown_commands(group: &FailureGroup) -> String {
+    let minimised = group.small.as_ref();
+    let minimised =
+        minimised.map(|it| format!("<br>{}: `{}`", escape_table_cell(&it.size), it.command));
+    let (command, effort) = group.reproduce_command();
+    format!("`{command}`{}{}", parenthesise(effort), minimised.unwrap_or_default())
 }
 
-fn in_brackets(text: Option<String>) -> String {
+fn parenthesise(text: Option<String>) -> String {
     text.map_or_else(String::new, |text| format!(" ({text})"))
 }
 
@@ -132,17 +139,18 @@ const ANNOTATIONS_MAX: usize = 10;
 ///
 /// A message has three characters escaped, and a title two more (`UnescapeData` and
 /// `UnescapeProperty` in `ActionCommand.cs` of actions/runner).
-pub(crate) fn annotations(night: &Judged) -> String {
+pub(crate) fn render_github_annotations(campaign: &CampaignResult) -> String {
     let message = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let title = |text: &str| message(text).replace(':', "%3A").replace(',', "%2C");
-    let line = |group: &Group| {
-        let said = format!("{} ({})", shown(&group.said()), group.repeat().0);
-        let name = format!("{}{}", news(group), shown(&group.name));
-        format!("::error title={}::{}\n", title(&name), message(&said))
+    let line = |group: &FailureGroup| {
+        let summary =
+            format!("{} ({})", escape_text(&group.summary()), group.reproduce_command().0);
+        let name = format!("{}{}", new_prefix(group), escape_text(&group.name));
+        format!("::error title={}::{}\n", title(&name), message(&summary))
     };
-    let n_groups = night.groups.len();
+    let n_groups = campaign.groups.len();
     let n_shown = if n_groups > ANNOTATIONS_MAX { ANNOTATIONS_MAX - 1 } else { n_groups };
-    let mut lines: String = night.groups.iter().take(n_shown).map(line).collect();
+    let mut lines: String = campaign.groups.iter().take(n_shown).map(line).collect();
     if n_groups > n_shown {
         let rest = plural((n_groups - n_shown) as u64, "more failure");
         let _ = writeln!(lines, "::error title=Squall::{rest}: see the summary of this job");
@@ -155,7 +163,7 @@ pub(crate) fn annotations(night: &Judged) -> String {
 ///
 /// # Errors
 /// If the XML cannot be serialised.
-pub(crate) fn junit(night: &Judged) -> Result<String> {
+pub(crate) fn render_junit(campaign: &CampaignResult) -> Result<String> {
     let mut suite = TestSuite::new("squall fuzz");
     let mut add = |name: &str, failure: Option<(&str, String)>| {
         let mut status = match &failure {
@@ -164,23 +172,24 @@ pub(crate) fn junit(night: &Judged) -> Result<String> {
         };
         if let Some((kind, message)) = failure {
             // GitLab shows the content (`lib/gitlab/ci/parsers/test/junit.rb`), others the attribute.
-            let message = shown(&message);
+            let message = escape_text(&message);
             status.set_type(kind).set_message(&*message).set_description(&*message);
         }
-        suite.add_test_case(TestCase::new(shown(name), status));
+        suite.add_test_case(TestCase::new(escape_text(name), status));
     };
-    for group in &night.groups {
-        let small = group.small.as_ref();
-        let small = small.map(|it| format!("; {}: {}", it.size, it.command)).unwrap_or_default();
-        let message = format!("{} {}{small}", group.said(), group.repeat().0);
+    for group in &campaign.groups {
+        let minimised = group.small.as_ref();
+        let minimised =
+            minimised.map(|it| format!("; {}: {}", it.size, it.command)).unwrap_or_default();
+        let message = format!("{} {}{minimised}", group.summary(), group.reproduce_command().0);
         add(&group.name, Some(("invalid", message)));
     }
     // Keep run counts out of the names, because CI systems track tests by name.
-    for runs in night.systems.iter().filter(|runs| runs.invalid == 0) {
+    for runs in campaign.systems.iter().filter(|runs| runs.invalid == 0) {
         let tier = if runs.simulated { " in the simulator" } else { "" };
         add(&format!("{}{tier}: no violation", runs.system), None);
     }
-    let reason = night.reason.clone().map(|reason| ("unknown", reason));
+    let reason = campaign.reason.clone().map(|reason| ("unknown", reason));
     add("the night proves something", reason);
     let mut report = Report::new("squall");
     report.add_test_suite(suite);
@@ -188,10 +197,10 @@ pub(crate) fn junit(night: &Judged) -> Result<String> {
 }
 
 /// Returns a one-line summary of the campaign's failures and run counts.
-pub(crate) fn headline(night: &Judged) -> String {
+pub(crate) fn headline(campaign: &CampaignResult) -> String {
     let runs = |simulated: bool| -> u64 {
-        let tier = night.systems.iter().filter(|runs| runs.simulated == simulated);
-        tier.map(|runs| u64::from(runs.all())).sum()
+        let tier = campaign.systems.iter().filter(|runs| runs.simulated == simulated);
+        tier.map(|runs| u64::from(runs.total())).sum()
     };
     let runs = match (runs(false), runs(true)) {
         (real, 0) => plural(real, "run"),
@@ -200,18 +209,19 @@ pub(crate) fn headline(night: &Judged) -> String {
             format!("{} and {}", plural(real, "run"), plural(simulated, "simulated run"))
         }
     };
-    match (night.groups.len() as u64, &night.reason) {
+    match (campaign.groups.len() as u64, &campaign.reason) {
         (0, Some(reason)) => format!("no violation in {runs}, but {reason}"),
-        (0, None) => format!("no violation in {runs}{}", hidden(night)),
-        (groups, _) => format!("{} in {runs}", failures(night, groups)),
+        (0, None) => format!("no violation in {runs}{}", few_runs_warning(campaign)),
+        (groups, _) => format!("{} in {runs}", format_failure_count(campaign, groups)),
     }
 }
 
 /// Formats the failure count, split into new and known failures if earlier campaigns are known.
-fn failures(night: &Judged, all: u64) -> String {
-    let of = |is_new| night.groups.iter().filter(|it| it.is_new == Some(is_new)).count() as u64;
-    match (of(true), of(false)) {
-        (0, 0) => plural(all, "distinct failure"),
+fn format_failure_count(campaign: &CampaignResult, total: u64) -> String {
+    let count_where =
+        |is_new| campaign.groups.iter().filter(|it| it.is_new == Some(is_new)).count() as u64;
+    match (count_where(true), count_where(false)) {
+        (0, 0) => plural(total, "distinct failure"),
         (new, 0) => plural(new, "new failure"),
         (0, known) => format!("no new failures, but {}", plural(known, "known failure")),
         (new, 1) => format!("{} and 1 known failure", plural(new, "new failure")),
@@ -220,27 +230,27 @@ fn failures(night: &Judged, all: u64) -> String {
 }
 
 /// Bound on the violation rate above which the headline warns that there were too few runs.
-const HIDDEN_MAX: f64 = 0.3;
+const RATE_BOUND_WARNING_THRESHOLD: f64 = 0.3;
 
 /// Returns a warning if there were too few runs to rule out a frequent failure, or an empty string.
-fn hidden(night: &Judged) -> String {
-    let real = night.systems.iter().filter(|runs| !runs.simulated);
-    let most = real.map(|runs| runs.rate_at_most).fold(0.0, f64::max);
-    if most <= HIDDEN_MAX {
+fn few_runs_warning(campaign: &CampaignResult) -> String {
+    let real = campaign.systems.iter().filter(|runs| !runs.simulated);
+    let rate_bound = real.map(|runs| runs.rate_at_most).fold(0.0, f64::max);
+    if rate_bound <= RATE_BOUND_WARNING_THRESHOLD {
         return String::new();
     }
     format!(
         "; with so few runs, even a failure that occurs in {} of runs could have been missed",
-        significant_percent(most.min(0.99))
+        significant_percent(rate_bound.min(0.99))
     )
 }
 
-fn searched(night: &Judged) -> u64 {
-    night.systems.iter().map(|runs| u64::from(runs.all())).sum()
+fn total_runs(campaign: &CampaignResult) -> u64 {
+    campaign.systems.iter().map(|runs| u64::from(runs.total())).sum()
 }
 
 /// Describes how often a failure was found and how often it reproduced.
-pub(crate) fn rate(group: &Group) -> String {
+pub(crate) fn describe_reproduction_rate(group: &FailureGroup) -> String {
     let (hits, runs) = group.again;
     let interval = confidence_interval(group.again_rate);
     let seen = plural(group.hits.into(), "run");
@@ -258,24 +268,24 @@ pub(crate) fn rate(group: &Group) -> String {
 }
 
 /// Lists the faults that were active at the violation, most frequent first.
-pub(crate) fn scenes(group: &Group) -> Option<String> {
-    let mut scenes: Vec<_> = group.scenes.iter().collect();
-    scenes.light_sort_by_key(|(_, runs)| std::cmp::Reverse(**runs));
-    let scenes: Vec<String> = scenes
+pub(crate) fn describe_active_faults(group: &FailureGroup) -> Option<String> {
+    let mut faults: Vec<_> = group.scenes.iter().collect();
+    faults.light_sort_by_key(|(_, runs)| std::cmp::Reverse(**runs));
+    let faults: Vec<String> = faults
         .into_iter()
-        .take(SCENES_MAX)
+        .take(LISTED_FAULTS_MAX)
         .map(|(fault, runs)| format!("{fault} ({runs})"))
         .collect();
-    (!scenes.is_empty())
-        .then(|| format!("faults active at the violation (number of runs): {}", scenes.join(", ")))
+    (!faults.is_empty())
+        .then(|| format!("faults active at the violation (number of runs): {}", faults.join(", ")))
 }
 
 /// Describes the upper bound on one system's violation rate.
-pub(crate) fn bound(runs: &SystemRuns) -> String {
+pub(crate) fn describe_rate_bound(runs: &SystemRuns) -> String {
     let tier = if runs.simulated { " in the simulator" } else { "" };
     let decided = plural(u64::from(runs.valid + runs.invalid), "run");
     let bound = significant_percent(runs.rate_at_most);
-    let hidden = match runs.undecided {
+    let worst_case = match runs.undecided {
         0 => String::new(),
         undecided => format!(
             ", or below {} if the result is assumed to be a violation in the {}",
@@ -283,14 +293,14 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
             plural(undecided.into(), "inconclusive run")
         ),
     };
-    let release = shown(&runs.release);
+    let release = escape_text(&runs.release);
     match runs.invalid {
         _ if runs.valid + runs.invalid == 0 => {
             format!("{release}{tier}: all runs were inconclusive")
         }
         0 => format!(
             "{release}{tier}: no violation in {decided}; with 95 % confidence, the violation rate \
-             per run is below {bound}{hidden}"
+             per run is below {bound}{worst_case}"
         ),
         // If every run failed, the upper bound is 100 % and not worth stating.
         invalid if runs.valid == 0 => {
@@ -298,36 +308,36 @@ pub(crate) fn bound(runs: &SystemRuns) -> String {
         }
         invalid => format!(
             "{release}{tier}: {invalid} of {decided} had a violation; with 95 % confidence, the \
-             violation rate per run is below {bound}{hidden}"
+             violation rate per run is below {bound}{worst_case}"
         ),
     }
 }
 
 /// Describes whether the canary was detected, and on which attempt.
-pub(crate) fn canary(night: &Judged) -> String {
-    match night.canary_found_in {
+pub(crate) fn describe_canary(campaign: &CampaignResult) -> String {
+    match campaign.canary_found_in {
         Some(number) => format!("detected on attempt {number}"),
         None => "not detected".into(),
     }
 }
 
 /// Returns the report's closing statistics, each with its indented detail lines.
-fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
-    let of_system = |runs: &SystemRuns| {
-        let mut more = effects(&runs.system, &runs.faults, &runs.rare);
+fn summary_items(campaign: &CampaignResult) -> Vec<(String, Vec<String>)> {
+    let system_item = |runs: &SystemRuns| {
+        let mut details = coverage_lines(&runs.system, &runs.faults, &runs.rare);
         let unseen = runs.unseen.filter(|_| runs.valid + runs.invalid > 0);
-        more.extend(unseen.map(|unseen| {
+        details.extend(unseen.map(|unseen| {
             format!(
                 "coverage estimate: if one more run were made, {} of the cluster states that it \
                  reached would be new",
                 significant_percent(unseen)
             )
         }));
-        (bound(runs), more)
+        (describe_rate_bound(runs), details)
     };
-    let mut facts: Vec<_> = night.systems.iter().map(of_system).collect();
-    facts.extend(night.not_seen.iter().map(|it| {
-        let Known { name, hits, runs, clean, .. } = &it.known;
+    let mut facts: Vec<_> = campaign.systems.iter().map(system_item).collect();
+    facts.extend(campaign.not_seen.iter().map(|it| {
+        let KnownFailure { name, hits, runs, clean, .. } = &it.known;
         let before = if *runs == 0 {
             "the reproduction rate is unknown".into()
         } else {
@@ -339,24 +349,24 @@ fn facts(night: &Judged) -> Vec<(String, Vec<String>)> {
             plural((*clean).into(), "clean run"),
             it.to_go
         );
-        let more = [Some(rate), it.why.as_deref().map(shown)];
+        let details = [Some(rate), it.why.as_deref().map(escape_text)];
         (
-            format!("known failure from an earlier campaign: {}", shown(name)),
-            more.into_iter().flatten().collect(),
+            format!("known failure from an earlier campaign: {}", escape_text(name)),
+            details.into_iter().flatten().collect(),
         )
     }));
-    let mut say = |fact: String| facts.push((fact, Vec::new()));
-    for (why, runs) in &night.undecided {
-        say(format!("inconclusive: {} ({})", plural((*runs).into(), "run"), shown(why)));
+    let mut push = |fact: String| facts.push((fact, Vec::new()));
+    for (why, runs) in &campaign.undecided {
+        push(format!("inconclusive: {} ({})", plural((*runs).into(), "run"), escape_text(why)));
     }
-    say(format!("canary (a deliberately broken configuration): {}", canary(night)));
-    say(format!("seed {}, Squall {}", night.seed, night.version));
+    push(format!("canary (a deliberately broken configuration): {}", describe_canary(campaign)));
+    push(format!("seed {}, Squall {}", campaign.seed, campaign.version));
     facts
 }
 
 /// Escapes text for a Markdown table cell.
-fn cell(text: &str) -> String {
-    shown(text).replace('|', "\\|").replace('<', "&lt;")
+fn escape_table_cell(text: &str) -> String {
+    escape_text(text).replace('|', "\\|").replace('<', "&lt;")
 }
 
 #[cfg(test)]
@@ -364,17 +374,20 @@ pub(crate) mod tests {
     use squall_checker::verdict::Verdict;
 
     use super::*;
-    use crate::campaign::fuzz::Small;
-    use crate::campaign::shrink::Rate;
+    use crate::campaign::fuzz::MinimisedPlan;
+    use crate::campaign::shrink::ReproductionRate;
 
-    pub(in crate::campaign::fuzz) fn night(groups: Vec<Group>, reason: Option<&str>) -> Judged {
+    pub(in crate::campaign::fuzz) fn sample_campaign(
+        groups: Vec<FailureGroup>,
+        reason: Option<&str>,
+    ) -> CampaignResult {
         let verdict = match (groups.is_empty(), reason) {
             (false, _) => Verdict::Invalid,
             (true, Some(_)) => Verdict::Unknown,
             (true, None) => Verdict::Valid,
         };
         let invalid = groups.iter().map(|group| group.hits).sum();
-        Judged {
+        CampaignResult {
             squall_fuzz: 1,
             version: "0.1.0".into(),
             seed: 7,
@@ -401,8 +414,8 @@ pub(crate) mod tests {
         }
     }
 
-    pub(in crate::campaign::fuzz) fn failure() -> Group {
-        Group {
+    pub(in crate::campaign::fuzz) fn sample_failure() -> FailureGroup {
+        FailureGroup {
             name: "raft: trace T8: n# committed".into(),
             message: "n1 committed <b>|entry|</b> 31: 5 %".into(),
             sentence: None,
@@ -420,13 +433,13 @@ pub(crate) mod tests {
             command: "squall run raft --seed=9".into(),
             took_ms: 9_000,
             folder: Some("results/fuzz-7/failures/search-9-0".into()),
-            small: Some(Small {
+            small: Some(MinimisedPlan {
                 command: "squall run --plan results/fuzz-7/smaller/search-9/plan.toml".into(),
                 plan: "results/fuzz-7/smaller/search-9/plan.toml".into(),
                 size: "1 fault, 3 nodes and 5 clients, in 3.0 s".into(),
                 faults: vec!["kill n2 at 1.5 s for 0.3 s".into()],
                 lasts_ms: 3_000,
-                rate: Rate { hits: 18, runs: 20 },
+                rate: ReproductionRate { hits: 18, runs: 20 },
                 witness: Some("read 4 by process 2 came after write 5".into()),
                 shapes: ["read # by process # came after write #".to_owned()].into(),
                 example: None,
@@ -437,18 +450,18 @@ pub(crate) mod tests {
 
     #[test]
     fn a_green_night_says_what_it_is_worth() {
-        let night = night(Vec::new(), None);
-        insta::assert_snapshot!(text(&night));
-        assert_eq!(annotations(&night), "");
+        let campaign = sample_campaign(Vec::new(), None);
+        insta::assert_snapshot!(render_text(&campaign));
+        assert_eq!(render_github_annotations(&campaign), "");
     }
 
     #[test]
     fn a_failure_says_how_to_see_it_again() {
-        let night = night(vec![failure()], None);
-        insta::assert_snapshot!(text(&night));
-        insta::assert_snapshot!(markdown(&night));
+        let campaign = sample_campaign(vec![sample_failure()], None);
+        insta::assert_snapshot!(render_text(&campaign));
+        insta::assert_snapshot!(render_markdown(&campaign));
         assert_eq!(
-            annotations(&night),
+            render_github_annotations(&campaign),
             "::error title=raft%3A trace T8%3A n# committed::n1 committed <b>|entry|</b> 31: 5 %25. (squall run raft --seed=9)\n"
         );
     }
@@ -456,7 +469,8 @@ pub(crate) mod tests {
     #[test]
     fn github_shows_ten_annotations_so_the_last_one_counts_the_rest() {
         let lines = |n_groups: usize| {
-            let text = annotations(&night(vec![failure(); n_groups], None));
+            let text =
+                render_github_annotations(&sample_campaign(vec![sample_failure(); n_groups], None));
             text.lines().map(str::to_owned).collect::<Vec<_>>()
         };
         assert_eq!(lines(10).len(), 10);
@@ -470,19 +484,19 @@ pub(crate) mod tests {
 
     #[test]
     fn junit_has_a_case_for_each_failure_and_each_system() {
-        let cases = |night: &Judged| {
-            let xml = junit(night).expect("XML");
+        let cases = |campaign: &CampaignResult| {
+            let xml = render_junit(campaign).expect("XML");
             let read = Report::deserialize_from_str(&xml).expect("a reader takes it");
             let suite = &read.test_suites[0];
             (suite.tests, suite.failures)
         };
-        assert_eq!(cases(&night(Vec::new(), None)), (2, 0));
-        let failed = night(vec![failure()], None);
+        assert_eq!(cases(&sample_campaign(Vec::new(), None)), (2, 0));
+        let failed = sample_campaign(vec![sample_failure()], None);
         assert_eq!(cases(&failed), (2, 1));
-        let xml = junit(&failed).expect("XML");
+        let xml = render_junit(&failed).expect("XML");
         let content = xml.split_once("<failure").and_then(|(_, rest)| rest.split_once('>'));
         let content = content.expect("a failure with a content").1;
         assert!(content.starts_with("n1 committed"), "{xml}");
-        assert_eq!(cases(&night(Vec::new(), Some("the canary was not found"))), (2, 1));
+        assert_eq!(cases(&sample_campaign(Vec::new(), Some("the canary was not found"))), (2, 1));
     }
 }

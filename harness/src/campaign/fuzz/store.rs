@@ -11,13 +11,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::batch::{Batch, BatchId};
-use super::known::Known;
-use super::next::HITS_PER_REPETITION;
-use super::read::{Lines, read_lines, read_night};
-use super::seldom::Seldom;
-use super::shrunk::{Shrink, ShrinkId};
-use super::{Record, RunId, keep};
+use super::batch::{BatchId, BatchRecord};
+use super::known::KnownFailure;
+use super::read::{CampaignRecords, read_manifest, read_records};
+use super::scheduler::HITS_PER_REPETITION;
+use super::shrink_record::{ShrinkId, ShrinkRecord};
+use super::state_counts::StateCounts;
+use super::{RunId, RunRecord, compress};
 use crate::codec;
 use crate::exit::usage;
 use crate::results::{self, LATEST};
@@ -33,7 +33,7 @@ pub(super) const KNOWN: &str = "known.jsonl";
 /// Subdirectory for runs in progress.
 const RUNNING: &str = "running";
 /// File with the campaign's parameters.
-pub(super) const NIGHT: &str = "night.json";
+pub(super) const MANIFEST: &str = "night.json";
 
 /// Run directories kept per failure group: one to inspect and one to compare it with.
 pub(super) const EXAMPLES_MAX: usize = 2;
@@ -43,7 +43,7 @@ pub(super) const FORMAT: u32 = 1;
 
 /// The parameters of a campaign, which must match in all shards that are evaluated together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Night {
+pub(crate) struct CampaignManifest {
     pub(crate) squall_fuzz: u32,
     pub(crate) version: String,
     pub(crate) seed: u64,
@@ -59,7 +59,7 @@ pub(crate) struct Night {
     pub(crate) of: u32,
     /// Start time and tested commit.
     #[serde(flatten)]
-    pub(crate) began: Began,
+    pub(crate) began: CampaignStart,
     /// Whether this shard has finished.
     #[serde(default)]
     pub(crate) complete: bool,
@@ -68,7 +68,7 @@ pub(crate) struct Night {
 /// The start time of a campaign and, if CI provides it, the commit of the tested project. Releases
 /// before 0.2 recorded neither.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Began {
+pub(crate) struct CampaignStart {
     /// Unix time in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) began_s: Option<u64>,
@@ -77,20 +77,20 @@ pub(crate) struct Began {
 }
 
 /// Always equal, because the shards of one campaign start at different times.
-impl PartialEq for Began {
-    fn eq(&self, _: &Began) -> bool {
+impl PartialEq for CampaignStart {
+    fn eq(&self, _: &CampaignStart) -> bool {
         true
     }
 }
 
-impl Eq for Began {}
+impl Eq for CampaignStart {}
 
-impl Began {
+impl CampaignStart {
     /// Captures the current time, and the commit from the CI environment.
-    pub(super) fn now() -> Began {
+    pub(super) fn now() -> CampaignStart {
         // These variables are set by GitHub Actions and GitLab CI.
         let commits = ["GITHUB_SHA", "CI_COMMIT_SHA"].map(|name| std::env::var(name).ok());
-        Began {
+        CampaignStart {
             began_s: u64::try_from(chrono::Utc::now().timestamp()).ok(),
             commit: commits.into_iter().flatten().find(|commit| !commit.is_empty()),
         }
@@ -98,30 +98,34 @@ impl Began {
 }
 
 /// The on-disk state of one shard of a campaign.
-pub(crate) struct Store {
+pub(crate) struct CampaignStore {
     root: PathBuf,
-    pub(crate) night: Night,
-    pub(crate) records: BTreeMap<RunId, Record>,
-    pub(crate) batches: BTreeMap<BatchId, Batch>,
-    pub(crate) shrinks: BTreeMap<ShrinkId, Shrink>,
-    seldom: Seldom,
-    lines: File,
+    pub(crate) manifest: CampaignManifest,
+    pub(crate) records: BTreeMap<RunId, RunRecord>,
+    pub(crate) batches: BTreeMap<BatchId, BatchRecord>,
+    pub(crate) shrinks: BTreeMap<ShrinkId, ShrinkRecord>,
+    rarity: StateCounts,
+    records_file: File,
     /// Limit on the total size of the campaign directory.
     bytes_max: u64,
 }
 
-impl Store {
+impl CampaignStore {
     /// Opens the campaign directory, and resumes the campaign in it if the manifest matches.
     ///
     /// # Errors
     /// Fails if the directory holds a different campaign or cannot be written.
-    pub(crate) fn open(root: &Path, night: Night, bytes_max: u64) -> Result<Store> {
+    pub(crate) fn open(
+        root: &Path,
+        manifest: CampaignManifest,
+        bytes_max: u64,
+    ) -> Result<CampaignStore> {
         fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
-        let mut night = night;
-        if let Some(there) = read_night(root)? {
-            night.began.clone_from(&there.began);
-            let other = Night { complete: false, ..there };
-            if other != night {
+        let mut manifest = manifest;
+        if let Some(existing) = read_manifest(root)? {
+            manifest.began.clone_from(&existing.began);
+            let other = CampaignManifest { complete: false, ..existing };
+            if other != manifest {
                 return Err(usage(
                     format!(
                         "{} already contains a different campaign, with seed {}",
@@ -136,72 +140,82 @@ impl Store {
         // Interrupted runs are repeated and must not find their old files.
         let _ = fs::remove_dir_all(root.join(RUNNING));
         // A run whose line was truncated is repeated.
-        let Lines { records, batches, shrinks, spoilt, .. } = read_lines(root)?;
-        if let Some(place) = spoilt.first() {
+        let CampaignRecords { records, batches, shrinks, corrupt: spoilt, .. } =
+            read_records(root)?;
+        if let Some(location) = spoilt.first() {
             return Err(usage(
-                format!("cannot parse {place}, which may have recorded a violation"),
+                format!("cannot parse {location}, which may have recorded a violation"),
                 "remove the line to resume without it, or choose another directory with `--out \
                  DIR`",
             ));
         }
-        let mut seldom = Seldom::default();
-        seldom.recall(records.values(), batches.values());
-        let lines = rewrite(root, records.values())?;
+        let mut rarity = StateCounts::default();
+        rarity.restore(records.values(), batches.values());
+        let lines = rewrite_records(root, records.values())?;
         // Rewrite the file, since a power failure may have left a partial line.
-        let text: String = batches.values().map(line).collect();
-        write_whole(&root.join(BATCHES), &text)?;
+        let text: String = batches.values().map(json_line).collect();
+        write_atomically(&root.join(BATCHES), &text)?;
         let root = root.to_owned();
-        let store = Store { root, night, records, batches, shrinks, seldom, lines, bytes_max };
-        store.write_night()?;
+        let store = CampaignStore {
+            root,
+            manifest,
+            records,
+            batches,
+            shrinks,
+            rarity,
+            records_file: lines,
+            bytes_max,
+        };
+        store.write_manifest()?;
         Ok(store)
     }
 
     /// Returns whether the search has already found a failure of this group.
-    pub(crate) fn knows(&self, group: &str) -> bool {
-        let mut found = self.records.values().filter(|record| record.why.finds());
+    pub(crate) fn has_found(&self, group: &str) -> bool {
+        let mut found = self.records.values().filter(|record| record.why.yields_findings());
         found.any(|record| record.group.as_deref() == Some(group))
             || self.batches.values().flat_map(|batch| &batch.hits).any(|hit| hit.group == group)
     }
 
     /// Returns the failed attempt of run `number`, which reproduction attempts repeat.
-    pub(super) fn first(&self, number: u64) -> Option<&Record> {
+    pub(super) fn original_failure(&self, number: u64) -> Option<&RunRecord> {
         let mut all = self.records.values().filter(|record| record.number == number);
-        all.find(|record| record.why.finds() && record.group.is_some())
+        all.find(|record| record.why.yields_findings() && record.group.is_some())
     }
 
     /// Reads the failures that were already known when this campaign started.
     ///
     /// # Errors
     /// Fails if the files cannot be read.
-    pub(super) fn known(&self) -> Result<Vec<Known>> {
-        Ok(read_lines(&self.root)?.known)
+    pub(super) fn known_failures(&self) -> Result<Vec<KnownFailure>> {
+        Ok(read_records(&self.root)?.known)
     }
 
     /// Saves the failures known from earlier campaigns, unless a list has been saved already.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub(super) fn remember(&self, known: &[Known]) -> Result<()> {
+    pub(super) fn save_known_failures(&self, known: &[KnownFailure]) -> Result<()> {
         let path = self.root.join(KNOWN);
         if path.exists() {
             return Ok(());
         }
-        write_whole(&path, &known.iter().map(line).collect::<String>())
+        write_atomically(&path, &known.iter().map(json_line).collect::<String>())
     }
 
     /// Returns the temporary directory of a run, used until its result decides whether to keep it.
-    pub(crate) fn scratch(&self, id: RunId) -> PathBuf {
+    pub(crate) fn run_scratch_dir(&self, id: RunId) -> PathBuf {
         let (why, number, attempt) = id;
         self.root.join(RUNNING).join(format!("{why:?}-{number}-{attempt}").to_lowercase())
     }
 
     /// Returns the temporary directory of a batch of simulated runs.
-    pub(crate) fn scratch_of_batch(&self, (task, number): BatchId) -> PathBuf {
+    pub(crate) fn batch_scratch_dir(&self, (task, number): BatchId) -> PathBuf {
         self.root.join(RUNNING).join(format!("simulated-{task:?}-{number}").to_lowercase())
     }
 
     /// Returns the temporary directory for shrinking. Only one shrink runs at a time.
-    pub(crate) fn scratch_of_shrink(&self) -> PathBuf {
+    pub(crate) fn shrink_scratch_dir(&self) -> PathBuf {
         self.root.join(RUNNING).join("smaller")
     }
 
@@ -209,11 +223,12 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the record cannot be written.
-    pub(crate) fn enter_batch(&mut self, mut batch: Batch) -> Result<()> {
-        self.seldom.enter_batch(&mut batch);
-        let _ = fs::remove_dir_all(self.scratch_of_batch(batch.id()));
+    pub(crate) fn record_batch(&mut self, mut batch: BatchRecord) -> Result<()> {
+        self.rarity.record_batch(&mut batch);
+        let _ = fs::remove_dir_all(self.batch_scratch_dir(batch.id()));
         let path = self.root.join(BATCHES);
-        append(&path, &line(&batch)).with_context(|| format!("cannot write {}", path.display()))?;
+        append(&path, &json_line(&batch))
+            .with_context(|| format!("cannot write {}", path.display()))?;
         self.batches.insert(batch.id(), batch);
         Ok(())
     }
@@ -222,61 +237,62 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the record cannot be written.
-    pub(crate) fn enter(&mut self, mut record: Record) -> Result<()> {
-        self.seldom.enter(&mut record);
-        let scratch = self.scratch(record.id());
-        let same = |other: &&Record| other.group == record.group && other.folder.is_some();
+    pub(crate) fn record_run(&mut self, mut record: RunRecord) -> Result<()> {
+        self.rarity.record_run(&mut record);
+        let scratch = self.run_scratch_dir(record.id());
+        let same = |other: &&RunRecord| other.group == record.group && other.folder.is_some();
         // The canary fails like a buggy store, but must not displace the example of a real failure.
-        let shows = record.is_of_use() && (record.group.is_some() || record.verdict.is_none());
+        let is_example =
+            record.is_worth_keeping() && (record.group.is_some() || record.verdict.is_none());
         // Keep one extra directory for a run that is going to be shrunk.
-        let examples_max = EXAMPLES_MAX + usize::from(self.deserves_a_look(&record));
-        if shows && self.records.values().filter(same).count() < examples_max {
-            keep::pack(&scratch);
+        let examples_max = EXAMPLES_MAX + usize::from(self.may_be_distinct_bug(&record));
+        if is_example && self.records.values().filter(same).count() < examples_max {
+            compress::compress_latest_run(&scratch);
             let name = format!("failures/{}", scratch.file_name().unwrap_or_default().display());
-            record.folder = self.keep(&scratch, &name).then_some(name);
+            record.folder = self.move_to_failures(&scratch, &name).then_some(name);
         }
         // A kept directory has already been moved out of the scratch location.
         let _ = fs::remove_dir_all(&scratch);
-        self.lines
-            .write_all(line(&record).as_bytes())
+        self.records_file
+            .write_all(json_line(&record).as_bytes())
             .context("cannot record the result of a run")?;
-        self.lines.sync_data().context("cannot record the result of a run")?;
-        let is_larger = record.folder.is_some();
+        self.records_file.sync_data().context("cannot record the result of a run")?;
+        let has_grown = record.folder.is_some();
         self.records.insert(record.id(), record);
-        if is_larger {
-            self.make_room()?;
+        if has_grown {
+            self.enforce_size_limit()?;
         }
         Ok(())
     }
 
     /// Returns whether `record` may stem from a different bug than the earlier hits of its group:
     /// true for every tenth hit, and for the first under different faults.
-    fn deserves_a_look(&self, record: &Record) -> bool {
-        let same = |other: &&Record| other.why.finds() && other.group == record.group;
+    fn may_be_distinct_bug(&self, record: &RunRecord) -> bool {
+        let same = |other: &&RunRecord| other.why.yields_findings() && other.group == record.group;
         let before = || self.records.values().filter(same);
         let is_tenth = (before().count() + 1).is_multiple_of(HITS_PER_REPETITION);
-        record.group.is_some() && (is_tenth || record.is_elsewhere(before()))
+        record.group.is_some() && (is_tenth || record.has_disjoint_faults(before()))
     }
 
     /// Records a shrink result. Deletes the directory of a third example once it is fully shrunk.
     ///
     /// # Errors
     /// Fails if the record cannot be written.
-    pub(crate) fn enter_shrink(&mut self, shrink: Shrink) -> Result<()> {
+    pub(crate) fn record_shrink(&mut self, shrink: ShrinkRecord) -> Result<()> {
         let path = self.root.join(SHRINKS);
-        append(&path, &line(&shrink))
+        append(&path, &json_line(&shrink))
             .with_context(|| format!("cannot write {}", path.display()))?;
         let same =
-            |it: &&mut Record| it.group.as_ref() == Some(&shrink.group) && it.folder.is_some();
+            |it: &&mut RunRecord| it.group.as_ref() == Some(&shrink.group) && it.folder.is_some();
         let third = self.records.values_mut().filter(same).skip(EXAMPLES_MAX);
-        let hit = third.filter(|_| !shrink.is_open()).find(|it| it.folder == shrink.run);
+        let hit = third.filter(|_| !shrink.is_resumable()).find(|it| it.folder == shrink.run);
         let done = hit.and_then(|hit| hit.folder.take());
         if let Some(name) = done {
             let _ = fs::remove_dir_all(self.root.join(name));
-            self.lines = rewrite(&self.root, self.records.values())?;
+            self.records_file = rewrite_records(&self.root, self.records.values())?;
         }
         self.shrinks.insert(shrink.id(), shrink);
-        self.make_room()
+        self.enforce_size_limit()
     }
 
     /// Returns the campaign directory.
@@ -286,34 +302,39 @@ impl Store {
 
     /// Deletes run directories until the size limit is met: duplicate examples first, then the
     /// largest.
-    fn make_room(&mut self) -> Result<()> {
+    fn enforce_size_limit(&mut self) -> Result<()> {
         let kept = self.records.values().filter_map(|record| {
             let name = record.folder.clone()?;
-            Some((record.id(), record.group.clone(), keep::size(&self.root.join(&name)), name))
+            Some((
+                record.id(),
+                record.group.clone(),
+                compress::disk_usage(&self.root.join(&name)),
+                name,
+            ))
         });
         let mut kept: Vec<_> = kept.collect();
-        let mut size = keep::size(&self.root);
+        let mut size = compress::disk_usage(&self.root);
         while size > self.bytes_max && !kept.is_empty() {
-            let is_second = |place: usize| kept[..place].iter().any(|it| it.1 == kept[place].1);
-            let place = (0..kept.len()).max_by_key(|place| (is_second(*place), kept[*place].2));
-            let (id, _, bytes, name) = kept.remove(place.unwrap_or_default());
+            let is_second = |index: usize| kept[..index].iter().any(|it| it.1 == kept[index].1);
+            let index = (0..kept.len()).max_by_key(|index| (is_second(*index), kept[*index].2));
+            let (id, _, bytes, name) = kept.remove(index.unwrap_or_default());
             fs::remove_dir_all(self.root.join(&name))
                 .with_context(|| format!("cannot remove {name}"))?;
             size = size.saturating_sub(bytes);
             if let Some(record) = self.records.get_mut(&id) {
                 record.folder = None;
             }
-            self.lines = rewrite(&self.root, self.records.values())?;
+            self.records_file = rewrite_records(&self.root, self.records.values())?;
         }
         if size > self.bytes_max {
-            self.shrinks.values().for_each(|shrink| shrink.drop_runs(&self.root));
+            self.shrinks.values().for_each(|shrink| shrink.remove_run_dirs(&self.root));
         }
         Ok(())
     }
 
-    fn keep(&self, scratch: &Path, name: &str) -> bool {
+    fn move_to_failures(&self, scratch: &Path, name: &str) -> bool {
         let to = self.root.join(name);
-        let run = |out: &Path| results::open(Path::new(LATEST), out).ok()?.folder().cloned();
+        let run = |out: &Path| results::open(Path::new(LATEST), out).ok()?.run_dir().cloned();
         let before = run(scratch);
         let moved =
             fs::create_dir_all(self.root.join("failures")).and_then(|()| match fs::remove_dir_all(
@@ -325,13 +346,13 @@ impl Store {
         if let Err(error) = &moved {
             tracing::warn!(%error, name, "cannot keep the directory of a run");
         } else if let (Some(before), Some(now)) = (before, run(&to)) {
-            now.name_place(&before.typed());
+            now.rewrite_report_paths(&before.display_path());
         }
         moved.is_ok()
     }
 
     /// Deletes the files of unfinished runs, which are repeated when the campaign resumes.
-    pub(crate) fn leave(&self) {
+    pub(crate) fn remove_scratch_dirs(&self) {
         let _ = fs::remove_dir_all(self.root.join(RUNNING));
     }
 
@@ -339,19 +360,19 @@ impl Store {
     ///
     /// # Errors
     /// Fails if the manifest cannot be written.
-    pub(crate) fn complete(&mut self) -> Result<()> {
-        self.night.complete = true;
-        self.write_night()
+    pub(crate) fn mark_complete(&mut self) -> Result<()> {
+        self.manifest.complete = true;
+        self.write_manifest()
     }
 
-    fn write_night(&self) -> Result<()> {
-        let text = codec::pretty(&self.night);
-        write_whole(&self.root.join(NIGHT), &(text + "\n"))
+    fn write_manifest(&self) -> Result<()> {
+        let text = codec::to_pretty_json(&self.manifest);
+        write_atomically(&self.root.join(MANIFEST), &(text + "\n"))
     }
 }
 
 /// Returns the path that the user can pass to a command for the run saved in `kept`.
-pub(super) fn run_in(kept: &Path) -> String {
+pub(super) fn kept_run_path(kept: &Path) -> String {
     let latest = kept.join(LATEST);
     // A run that never started has no `latest` link, only its output.
     let run = if latest.exists() { latest } else { kept.to_owned() };
@@ -362,21 +383,21 @@ fn append(path: &Path, text: &str) -> io::Result<()> {
     OpenOptions::new().append(true).create(true).open(path)?.write_all(text.as_bytes())
 }
 
-fn line(line: &impl Serialize) -> String {
-    codec::json(line) + "\n"
+fn json_line(line: &impl Serialize) -> String {
+    codec::to_json(line) + "\n"
 }
 
 /// Replaces the file of run records and reopens it for appending.
-fn rewrite<'a>(root: &Path, records: impl Iterator<Item = &'a Record>) -> Result<File> {
+fn rewrite_records<'a>(root: &Path, records: impl Iterator<Item = &'a RunRecord>) -> Result<File> {
     let path = root.join(RECORDS);
-    write_whole(&path, &records.map(line).collect::<String>())?;
+    write_atomically(&path, &records.map(json_line).collect::<String>())?;
     let lines = OpenOptions::new().append(true).open(&path);
     lines.with_context(|| format!("cannot open {}", path.display()))
 }
 
-fn write_whole(path: &Path, text: &str) -> Result<()> {
-    let beside = path.with_extension("new");
-    let written = fs::write(&beside, text).and_then(|()| fs::rename(&beside, path));
+fn write_atomically(path: &Path, text: &str) -> Result<()> {
+    let temp_path = path.with_extension("new");
+    let written = fs::write(&temp_path, text).and_then(|()| fs::rename(&temp_path, path));
     written.with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -384,14 +405,14 @@ fn write_whole(path: &Path, text: &str) -> Result<()> {
 pub(super) mod tests {
     use squall_checker::verdict::Verdict;
 
-    use super::super::Why;
+    use super::super::RunPurpose;
     use super::*;
-    use crate::results::coverage::Coverage;
+    use crate::results::coverage::RunCoverage;
 
-    const ROOM: u64 = 1 << 30;
+    const SIZE_LIMIT: u64 = 1 << 30;
 
-    pub(crate) fn night(shard: u32, of: u32) -> Night {
-        Night {
+    pub(crate) fn sample_manifest(shard: u32, n_shards: u32) -> CampaignManifest {
+        CampaignManifest {
             squall_fuzz: 1,
             version: "1".into(),
             seed: 7,
@@ -399,15 +420,15 @@ pub(super) mod tests {
             with: Vec::new(),
             simulated: false,
             shard,
-            of,
-            began: Began::default(),
+            of: n_shards,
+            began: CampaignStart::default(),
             complete: false,
         }
     }
 
-    pub(crate) fn record(number: u64, verdict: Verdict) -> Record {
-        Record {
-            why: Why::Search,
+    pub(crate) fn sample_record(number: u64, verdict: Verdict) -> RunRecord {
+        RunRecord {
+            why: RunPurpose::Search,
             number,
             attempt: 0,
             words: vec!["raft".into(), format!("--seed={number}")],
@@ -419,86 +440,96 @@ pub(super) mod tests {
             system: String::new(),
             release: String::new(),
             guided: false,
-            coverage: Coverage::default(),
+            coverage: RunCoverage::default(),
             n_sights: 0,
             folder: None,
         }
     }
 
     #[test]
-    fn a_night_goes_on_after_half_a_line_and_keeps_two_examples_of_a_group() {
+    fn a_campaign_resumes_after_a_partial_line_and_keeps_two_examples_per_group() {
         let root = tempfile::tempdir().unwrap();
-        let mut store = Store::open(root.path(), night(0, 1), ROOM).unwrap();
+        let mut store =
+            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         for number in 0..4 {
-            let record = record(number, Verdict::Invalid);
-            fs::create_dir_all(store.scratch(record.id()).join("run")).unwrap();
-            store.enter(record).unwrap();
+            let record = sample_record(number, Verdict::Invalid);
+            fs::create_dir_all(store.run_scratch_dir(record.id()).join("run")).unwrap();
+            store.record_run(record).unwrap();
         }
         drop(store);
         let lines = root.path().join(RECORDS);
         let whole = fs::read_to_string(&lines).unwrap();
         fs::write(&lines, whole.replacen("\"number\":1", "\"number\":?", 1)).unwrap();
-        let refused = Store::open(root.path(), night(0, 1), ROOM).err().expect("line 2 is spoilt");
+        let refused = CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT)
+            .err()
+            .expect("line 2 is spoilt");
         assert!(refused.to_string().contains("runs.jsonl, line 2, which may have"), "{refused:#}");
         fs::write(&lines, &whole[..whole.len() - 9]).unwrap();
-        let store = Store::open(root.path(), night(0, 1), ROOM).unwrap();
+        let store = CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         assert_eq!(store.records.len(), 3, "the fourth is run again");
         let kept = store.records.values().filter(|record| record.folder.is_some()).count();
         assert_eq!(kept, 2);
         assert!(root.path().join("failures/search-0-0/run").is_dir());
         assert!(!root.path().join(RUNNING).exists(), "nothing is left of what was under way");
-        let other = Night { seed: 8, ..night(0, 1) };
+        let other = CampaignManifest { seed: 8, ..sample_manifest(0, 1) };
         assert!(
-            Store::open(root.path(), other, ROOM).is_err(),
+            CampaignStore::open(root.path(), other, SIZE_LIMIT).is_err(),
             "another night's runs are not mixed in"
         );
     }
 
     #[test]
-    fn what_failed_in_its_second_try_is_what_was_repeated() {
+    fn the_original_failure_can_be_a_second_attempt() {
         let root = tempfile::tempdir().unwrap();
-        let mut store = Store::open(root.path(), night(0, 1), ROOM).unwrap();
-        store.enter(record(3, Verdict::Vacuous)).unwrap();
-        assert!(store.first(3).is_none());
-        store.enter(Record { attempt: 1, ..record(3, Verdict::Invalid) }).unwrap();
-        assert_eq!(store.first(3).map(|first| first.attempt), Some(1));
+        let mut store =
+            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
+        store.record_run(sample_record(3, Verdict::Vacuous)).unwrap();
+        assert!(store.original_failure(3).is_none());
+        store.record_run(RunRecord { attempt: 1, ..sample_record(3, Verdict::Invalid) }).unwrap();
+        assert_eq!(store.original_failure(3).map(|first| first.attempt), Some(1));
     }
 
     #[test]
-    fn the_canary_takes_no_place_from_a_failure_that_looks_like_it() {
+    fn the_canary_does_not_displace_a_similar_failure() {
         let root = tempfile::tempdir().unwrap();
-        let mut store = Store::open(root.path(), night(0, 1), ROOM).unwrap();
+        let mut store =
+            CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap();
         for number in 0..3 {
-            let canary = Record { why: Why::Canary, ..record(number, Verdict::Invalid) };
-            fs::create_dir_all(store.scratch(canary.id())).unwrap();
-            store.enter(canary).unwrap();
+            let canary =
+                RunRecord { why: RunPurpose::Canary, ..sample_record(number, Verdict::Invalid) };
+            fs::create_dir_all(store.run_scratch_dir(canary.id())).unwrap();
+            store.record_run(canary).unwrap();
         }
-        let failure = record(0, Verdict::Invalid);
+        let failure = sample_record(0, Verdict::Invalid);
         let group = failure.group.clone().unwrap();
-        assert!(!store.knows(&group), "only the search finds something");
-        fs::create_dir_all(store.scratch(failure.id())).unwrap();
-        store.enter(failure).unwrap();
-        assert!(store.knows(&group));
+        assert!(!store.has_found(&group), "only the search finds something");
+        fs::create_dir_all(store.run_scratch_dir(failure.id())).unwrap();
+        store.record_run(failure).unwrap();
+        assert!(store.has_found(&group));
         let kept: Vec<_> =
             store.records.values().filter(|it| it.folder.is_some()).map(|it| it.why).collect();
-        assert_eq!(kept, [Why::Search]);
+        assert_eq!(kept, [RunPurpose::Search]);
     }
 
     #[test]
-    fn a_full_folder_loses_second_examples_first() {
+    fn a_full_directory_loses_second_examples_first() {
         let root = tempfile::tempdir().unwrap();
-        let mut store = Store::open(root.path(), night(0, 1), 500_000).unwrap();
+        let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 500_000).unwrap();
         for (number, group) in [(0, "one"), (1, "one"), (2, "other")] {
-            let record = Record { group: Some(group.into()), ..record(number, Verdict::Invalid) };
-            fs::create_dir_all(store.scratch(record.id())).unwrap();
-            fs::write(store.scratch(record.id()).join("large"), vec![7; 200_000]).unwrap();
-            store.enter(record).unwrap();
+            let record =
+                RunRecord { group: Some(group.into()), ..sample_record(number, Verdict::Invalid) };
+            fs::create_dir_all(store.run_scratch_dir(record.id())).unwrap();
+            fs::write(store.run_scratch_dir(record.id()).join("large"), vec![7; 200_000]).unwrap();
+            store.record_run(record).unwrap();
         }
-        let kept = |store: &Store| -> Vec<u64> {
+        let kept = |store: &CampaignStore| -> Vec<u64> {
             store.records.values().filter(|it| it.folder.is_some()).map(|it| it.number).collect()
         };
         assert_eq!(kept(&store), [0, 2]);
         drop(store);
-        assert_eq!(kept(&Store::open(root.path(), night(0, 1), ROOM).unwrap()), [0, 2]);
+        assert_eq!(
+            kept(&CampaignStore::open(root.path(), sample_manifest(0, 1), SIZE_LIMIT).unwrap()),
+            [0, 2]
+        );
     }
 }

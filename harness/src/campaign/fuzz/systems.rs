@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
-use super::Record;
-use super::batch::{Batch, Counts};
-use super::seldom::unseen;
+use super::RunRecord;
+use super::batch::{BatchCounts, BatchRecord};
+use super::state_counts::good_turing_unseen;
 use crate::options::plan::is_cluster_file;
-use crate::statistics::rate_at_most;
+use crate::statistics::rate_upper_bound;
 
 /// Statistics of the real or simulated runs of one system release. Only unguided random runs count.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -37,90 +37,99 @@ pub(crate) struct SystemRuns {
 
 impl SystemRuns {
     /// Returns the number of runs, whatever their verdict.
-    pub(crate) fn all(&self) -> u32 {
+    pub(crate) fn total(&self) -> u32 {
         self.valid + self.invalid + self.undecided
     }
 }
 
 /// Grouping key: whether the runs are simulated, the system, and its release.
-type Key = (bool, String, String);
+type ReleaseKey = (bool, String, String);
 
 /// Accumulates the statistics of one release.
 #[derive(Default)]
-struct Sum<'a> {
+struct ReleaseTally<'a> {
     runs: SystemRuns,
     /// Number of runs that reached each abstract state.
-    sights: BTreeMap<&'a str, u32>,
-    n_sightings: u64,
+    state_counts: BTreeMap<&'a str, u32>,
+    n_state_visits: u64,
 }
 
 /// Returns statistics for each system release, separately for real and simulated runs. Only
 /// unguided random runs count.
-pub(super) fn systems<'a>(
-    records: &[&'a Record],
-    batches: impl Iterator<Item = &'a Batch>,
+pub(super) fn tally_by_release<'a>(
+    records: &[&'a RunRecord],
+    batches: impl Iterator<Item = &'a BatchRecord>,
     version: &str,
 ) -> Vec<SystemRuns> {
-    let mut all: BTreeMap<Key, Sum<'a>> = BTreeMap::new();
-    for record in records.iter().filter(|record| record.is_sample()) {
+    let mut tallies: BTreeMap<ReleaseKey, ReleaseTally<'a>> = BTreeMap::new();
+    for record in records.iter().filter(|record| record.is_random_sample()) {
         let release = match record.release.as_str() {
             // The version of a cluster file's system is unknown unless the file reports it.
             "" if is_cluster_file(record.system()) => record.system().to_owned(),
             "" => format!("{} {version}", record.system()),
             release => release.to_owned(),
         };
-        all.entry((false, record.system().to_owned(), release)).or_default().take(record);
+        tallies.entry((false, record.system().to_owned(), release)).or_default().add_run(record);
     }
     for batch in batches.filter(|batch| !batch.guided) {
         for (system, counts) in &batch.systems {
             let key = (true, system.clone(), format!("{system} {version}"));
-            all.entry(key).or_default().take_simulated(counts);
+            tallies.entry(key).or_default().add_simulated(counts);
         }
     }
-    all.into_iter().map(|(key, sum)| sum.finish(key)).collect()
+    tallies.into_iter().map(|(key, sum)| sum.finish(key)).collect()
 }
 
-impl<'a> Sum<'a> {
-    fn take(&mut self, record: &'a Record) {
+impl<'a> ReleaseTally<'a> {
+    fn add_run(&mut self, record: &'a RunRecord) {
         match record.verdict {
             Some(Verdict::Valid) => self.runs.valid += 1,
             Some(Verdict::Invalid) => self.runs.invalid += 1,
             _ => self.runs.undecided += 1,
         }
         let coverage = &record.coverage;
-        coverage.sights.iter().for_each(|sight| *self.sights.entry(sight).or_default() += 1);
-        self.n_sightings += u64::from(record.n_sights);
-        add(&mut self.runs.faults, coverage.faults.iter().map(|(it, n)| (it, u64::from(*n))));
-        add(&mut self.runs.rare, coverage.rare.iter().map(|it| (it, 1)));
+        coverage.sights.iter().for_each(|state| *self.state_counts.entry(state).or_default() += 1);
+        self.n_state_visits += u64::from(record.n_sights);
+        add_counts(
+            &mut self.runs.faults,
+            coverage.faults.iter().map(|(it, n)| (it, u64::from(*n))),
+        );
+        add_counts(&mut self.runs.rare, coverage.rare.iter().map(|it| (it, 1)));
     }
 
-    fn take_simulated(&mut self, counts: &'a Counts) {
+    fn add_simulated(&mut self, counts: &'a BatchCounts) {
         self.runs.valid += counts.valid;
         self.runs.invalid += counts.invalid;
-        self.runs.undecided += counts.n_undecided();
-        counts.sights.iter().for_each(|(sight, n)| *self.sights.entry(sight).or_default() += n);
-        self.n_sightings += counts.n_sights;
-        add(&mut self.runs.faults, counts.faults.iter().map(|(it, n)| (it, *n)));
-        add(&mut self.runs.rare, counts.rare.iter().map(|(it, n)| (it, *n)));
+        self.runs.undecided += counts.n_inconclusive();
+        counts
+            .sights
+            .iter()
+            .for_each(|(state, n)| *self.state_counts.entry(state).or_default() += n);
+        self.n_state_visits += counts.n_sights;
+        add_counts(&mut self.runs.faults, counts.faults.iter().map(|(it, n)| (it, *n)));
+        add_counts(&mut self.runs.rare, counts.rare.iter().map(|(it, n)| (it, *n)));
     }
 
-    fn finish(self, (simulated, system, release): Key) -> SystemRuns {
+    fn finish(self, (simulated, system, release): ReleaseKey) -> SystemRuns {
         let SystemRuns { valid, invalid, undecided, .. } = self.runs;
-        let all = self.runs.all();
+        let all = self.runs.total();
         SystemRuns {
             system,
             release,
             simulated,
-            unseen: unseen(&self.sights, self.n_sightings),
-            rate_at_most: rate_at_most(invalid, valid + invalid),
-            rate_at_most_with_undecided: rate_at_most(invalid + undecided, all),
+            unseen: good_turing_unseen(&self.state_counts, self.n_state_visits),
+            rate_at_most: rate_upper_bound(invalid, valid + invalid),
+            rate_at_most_with_undecided: rate_upper_bound(invalid + undecided, all),
             ..self.runs
         }
     }
 }
 
-fn add<'a>(sum: &mut BTreeMap<String, u64>, more: impl Iterator<Item = (&'a String, u64)>) {
-    for (name, number) in more {
+fn add_counts<'a>(
+    sum: &mut BTreeMap<String, u64>,
+    counts: impl Iterator<Item = (&'a String, u64)>,
+) {
+    for (name, number) in counts {
         *sum.entry(name.clone()).or_default() += number;
     }
 }

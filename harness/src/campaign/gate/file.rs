@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::Written;
-use crate::image::looks_like_one;
-use crate::options::plan::{cluster_file_of, of_words, read, read_text};
+use crate::codec::SourceDocument;
+use crate::download;
+use crate::image::is_image_reference;
+use crate::options::plan::{cluster_file_path, plan_from_args, read_plan, read_text};
 use crate::options::program;
 use crate::parse::typo;
 use crate::plan::schedule::profiles::PROFILES;
-use crate::release;
-use crate::statistics::runs_to_see;
+use crate::statistics::runs_to_detect;
 use crate::systems::SYSTEMS;
 
 /// Format version of the gate file.
@@ -20,22 +20,22 @@ const FORMAT: u32 = 1;
 /// The contents of a gate file.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Gate {
+pub(crate) struct GateFile {
     squall_gate: u32,
     /// Time budget, after which no new run starts.
     #[serde(default)]
     pub(crate) budget_minutes: Option<f64>,
     /// Description of the bug, if the file is a demo.
     #[serde(default)]
-    pub(crate) demo: Option<Demo>,
+    pub(crate) demo: Option<DemoInfo>,
     #[serde(rename = "check")]
-    pub(crate) checks: Vec<Check>,
+    pub(crate) checks: Vec<GateCheck>,
 }
 
 /// Describes the published bug that a demo's checks reproduce.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Demo {
+pub(crate) struct DemoInfo {
     /// The bug in one sentence.
     pub(crate) about: String,
     /// Reference to the published bug report.
@@ -53,7 +53,7 @@ pub(crate) struct Demo {
 /// One `[[check]]` table: a set of runs and their expected result.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Check {
+pub(crate) struct GateCheck {
     /// Name of the check in the summary.
     pub(crate) name: String,
     /// Arguments of `squall run`.
@@ -69,7 +69,7 @@ pub(crate) struct Check {
     #[serde(default)]
     runs: Option<u32>,
     #[serde(default)]
-    pub(crate) expect: Expected,
+    pub(crate) expect: ExpectedVerdict,
     /// Directory of the version under test, searched first for programs.
     #[serde(default)]
     pub(crate) programs: Option<PathBuf>,
@@ -103,7 +103,7 @@ pub(crate) struct Check {
 /// The verdict that a gate check expects from its runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Expected {
+pub(crate) enum ExpectedVerdict {
     /// No run has a violation.
     #[default]
     Valid,
@@ -113,7 +113,7 @@ pub(crate) enum Expected {
 
 /// Which version a run tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Arm {
+pub(crate) enum TestedVersion {
     /// The release candidate.
     New,
     /// The previous version, a control whose own failures do not count against the candidate.
@@ -121,10 +121,10 @@ pub(crate) enum Arm {
 }
 
 /// Number of runs of a check that sets neither `runs` nor `rate`.
-const RUNS_USUAL: u32 = 5;
+const RUNS_DEFAULT: u32 = 5;
 
 /// Returns the names of all fault profiles and systems, as candidates for typo suggestions.
-fn words() -> impl Iterator<Item = &'static str> {
+fn known_names() -> impl Iterator<Item = &'static str> {
     let profiles = PROFILES.iter().map(|profile| profile.name);
     profiles.chain(SYSTEMS.iter().map(|system| system.name))
 }
@@ -135,12 +135,12 @@ const BYTES_MAX: u64 = 1 << 20;
 /// Maximum number of runs of one check.
 const RUNS_MAX: u32 = 1_000_000;
 
-impl Gate {
+impl GateFile {
     /// Reads the text of a gate file.
     ///
     /// # Errors
     /// Returns a one-sentence message if the file is unreadable, too large or not UTF-8.
-    pub(crate) fn text(path: &Path) -> Result<String, String> {
+    pub(crate) fn read_source(path: &Path) -> Result<String, String> {
         read_text(path, BYTES_MAX)
     }
 
@@ -148,24 +148,25 @@ impl Gate {
     ///
     /// # Errors
     /// Returns a one-line message with the location of the error.
-    pub(crate) fn outline(text: &str) -> Result<Gate, String> {
-        Written::toml(text).and_then(|written| written.read())
+    pub(crate) fn parse_unvalidated(text: &str) -> Result<GateFile, String> {
+        SourceDocument::from_toml(text).and_then(|written| written.deserialise())
     }
 
     /// Parses and validates a gate file.
     ///
     /// # Errors
     /// Returns a one-line message with the location of the error and the name of the check.
-    pub(crate) fn from_toml(text: &str) -> Result<Gate, String> {
-        let gate: Gate =
-            Written::toml(text).and_then(|written| written.read()).map_err(|error| {
+    pub(crate) fn from_toml(text: &str) -> Result<GateFile, String> {
+        let gate: GateFile = SourceDocument::from_toml(text)
+            .and_then(|written| written.deserialise())
+            .map_err(|error| {
                 let has_one_bracket = text.lines().any(|line| line.trim() == "[check]");
                 if has_one_bracket {
                     return "write `[[check]]` with double brackets, because a gate file can have \
                          several checks"
                         .into();
                 }
-                typo::suggested(&error, words())
+                typo::with_suggestion(&error, known_names())
             })?;
         if gate.squall_gate != FORMAT {
             return Err(format!(
@@ -178,36 +179,41 @@ impl Gate {
         }
         for check in &gate.checks {
             check.validate().map_err(|why| {
-                typo::placed(text, &check.name, &format!("check `{}`: {why}", check.name), words())
+                typo::with_position(
+                    text,
+                    &check.name,
+                    &format!("check `{}`: {why}", check.name),
+                    known_names(),
+                )
             })?;
         }
         Ok(gate)
     }
 }
 
-impl Check {
+impl GateCheck {
     /// Downloads the published releases that the check names, so that no run waits for them. They
     /// stay cached for the lifetime of this process.
     ///
     /// # Errors
-    /// Fails if [`release::open`] does.
-    pub(crate) fn fetch(&self) -> anyhow::Result<()> {
+    /// Fails if [`download::open_release`] does.
+    pub(crate) fn fetch_releases(&self) -> anyhow::Result<()> {
         let named = self.program.iter().chain(&self.against);
-        for word in named.filter(|word| release::looks_like_one(word)) {
-            release::open(&word.to_string_lossy())?;
+        for program in named.filter(|program| download::is_release_spec(program)) {
+            download::open_release(&program.to_string_lossy())?;
         }
         Ok(())
     }
 
     /// Returns the number of runs per version.
-    pub(crate) fn runs(&self) -> u32 {
-        let by_rate = self.rate.map(runs_to_see);
-        self.runs.or(by_rate).unwrap_or(RUNS_USUAL)
+    pub(crate) fn n_runs(&self) -> u32 {
+        let by_rate = self.rate.map(runs_to_detect);
+        self.runs.or(by_rate).unwrap_or(RUNS_DEFAULT)
     }
 
     /// Returns the old program if it must be run too: as a baseline, or as a control which shows
     /// that a restart alone is harmless.
-    pub(crate) fn old(&self) -> Option<PathBuf> {
+    pub(crate) fn old_program(&self) -> Option<PathBuf> {
         self.against.clone().or_else(|| self.upgraded_from())
     }
 
@@ -226,27 +232,27 @@ impl Check {
 
     /// Returns the program that the nodes run before a rolling upgrade.
     pub(crate) fn upgraded_from(&self) -> Option<PathBuf> {
-        let mut words = self.run.split_whitespace();
-        let word = words.find(|word| word.starts_with("--upgrade-from"))?;
-        word.split_once('=').map(|(_, path)| path).or_else(|| words.next()).map(PathBuf::from)
+        let mut args = self.run.split_whitespace();
+        let arg = args.find(|arg| arg.starts_with("--upgrade-from"))?;
+        arg.split_once('=').map(|(_, path)| path).or_else(|| args.next()).map(PathBuf::from)
     }
 
     /// Returns the arguments of `squall run` for one run.
-    pub(crate) fn words(&self, seed: u64, arm: Arm) -> Vec<String> {
-        let mut words: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
+    pub(crate) fn run_args(&self, seed: u64, version: TestedVersion) -> Vec<String> {
+        let mut args: Vec<String> = self.run.split_whitespace().map(str::to_owned).collect();
         if let Some(plan) = self.plan_file() {
             // Start the new version from the current cluster file, not the copy in the plan.
-            words.extend(read(&plan).ok().as_ref().and_then(cluster_file_of));
-            words.push(format!("--plan={}", plan.display()));
+            args.extend(read_plan(&plan).ok().as_ref().and_then(cluster_file_path));
+            args.push(format!("--plan={}", plan.display()));
         } else {
-            words.push(format!("--seed={seed}"));
+            args.push(format!("--seed={seed}"));
         }
-        let old = self.old().filter(|_| arm == Arm::Old);
+        let old = self.old_program().filter(|_| version == TestedVersion::Old);
         if old.is_some() {
-            words = without_bug(words);
+            args = strip_bug_flags(args);
         }
-        words.extend(old.or(self.program.clone()).as_deref().map(program::word));
-        words
+        args.extend(old.or(self.program.clone()).as_deref().map(program::program_arg));
+        args
     }
 
     /// Returns the plan file to repeat. If `plan` is a run directory, that is the plan saved in it.
@@ -281,25 +287,27 @@ impl Check {
         let old = self
             .against
             .as_ref()
-            .filter(|old| !looks_like_one(old) && !release::looks_like_one(old));
+            .filter(|old| !is_image_reference(old) && !download::is_release_spec(old));
         for path in self.squall.iter().chain(old) {
-            is_file(path)?;
+            require_file(path)?;
         }
         match self.plan_file() {
             Some(_) if !self.run.is_empty() => {
                 Err("`run` and `plan` cannot be used together".into())
             }
-            Some(plan) => read(&plan).map(|_| ()).map_err(|error| format!("`plan`: {error:#}")),
+            Some(plan) => {
+                read_plan(&plan).map(|_| ()).map_err(|error| format!("`plan`: {error:#}"))
+            }
             None if self.run.is_empty() => Err("either `run` or `plan` is required".into()),
             None if matches!(self.run.split_whitespace().next(), Some("squall" | "run")) => {
                 Err("`run` must begin with the name of the store; remove the leading `squall run`"
                     .into())
             }
             None => {
-                let words = self.words(1, Arm::New);
+                let args = self.run_args(1, TestedVersion::New);
                 // The planted bug may exist only in the other Squall build.
-                let words = if self.squall.is_some() { without_bug(words) } else { words };
-                of_words(&words).map(|_| ()).map_err(|error| {
+                let args = if self.squall.is_some() { strip_bug_flags(args) } else { args };
+                plan_from_args(&args).map(|_| ()).map_err(|error| {
                     let error = format!("{error:#}");
                     format!("`run`: {}", error.split("; choose from").next().unwrap_or(&error))
                 })
@@ -308,7 +316,7 @@ impl Check {
     }
 }
 
-fn is_file(path: &Path) -> Result<(), String> {
+fn require_file(path: &Path) -> Result<(), String> {
     if path.is_file() {
         Ok(())
     } else {
@@ -317,14 +325,14 @@ fn is_file(path: &Path) -> Result<(), String> {
 }
 
 /// Removes the arguments that plant a bug.
-fn without_bug(words: Vec<String>) -> Vec<String> {
+fn strip_bug_flags(args: Vec<String>) -> Vec<String> {
     let mut kept = Vec::new();
-    let mut words = words.into_iter();
-    while let Some(word) = words.next() {
-        if word == "--bug" {
-            words.next();
-        } else if word != "--schema-bug" && !word.starts_with("--bug=") {
-            kept.push(word);
+    let mut args = args.into_iter();
+    while let Some(arg) = args.next() {
+        if arg == "--bug" {
+            args.next();
+        } else if arg != "--schema-bug" && !arg.starts_with("--bug=") {
+            kept.push(arg);
         }
     }
     kept
@@ -348,22 +356,26 @@ expect = "invalid"
 "#;
 
     #[test]
-    fn a_file_says_what_to_run_and_what_to_expect() {
-        let gate = Gate::from_toml(GOOD).expect("it is right");
+    fn a_gate_file_defines_runs_and_expected_verdicts() {
+        let gate = GateFile::from_toml(GOOD).expect("it is right");
         assert_eq!(gate.checks.len(), 2);
-        assert_eq!((gate.checks[0].runs(), gate.checks[0].expect), (5, Expected::Valid));
-        assert_eq!(gate.checks[1].words(7, Arm::New).join(" "), "quorum --r 1 --w 1 --seed=7");
+        assert_eq!((gate.checks[0].n_runs(), gate.checks[0].expect), (5, ExpectedVerdict::Valid));
+        assert_eq!(
+            gate.checks[1].run_args(7, TestedVersion::New).join(" "),
+            "quorum --r 1 --w 1 --seed=7"
+        );
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_its_place_and_the_likely_word() {
-        let error = |from: &str, to: &str| Gate::from_toml(&GOOD.replace(from, to)).unwrap_err();
+    fn errors_include_the_location_and_a_suggestion() {
+        let error =
+            |from: &str, to: &str| GateFile::from_toml(&GOOD.replace(from, to)).unwrap_err();
         let typo = error("expect =", "expects =");
         assert!(typo.starts_with("line 11, column 1"), "{typo}");
         assert!(typo.ends_with("unknown field `expects`; did you mean `expect`?"), "{typo}");
-        let words = error("--faults leader-hunt", "--faults leader-hund");
-        assert!(words.starts_with("line 5, column 22: check `raft survives`: `run`:"), "{words}");
-        assert!(words.ends_with("did you mean `leader-hunt`?"), "{words}");
+        let args = error("--faults leader-hunt", "--faults leader-hund");
+        assert!(args.starts_with("line 5, column 22: check `raft survives`: `run`:"), "{args}");
+        assert!(args.ends_with("did you mean `leader-hunt`?"), "{args}");
         let flag = error("--faults leader", "--fault leader");
         assert!(flag.ends_with("did you mean `--faults`?"), "{flag}");
         assert!(error("runs = 2", "runs = 0").contains("`runs` must be at least 1"));
@@ -373,16 +385,16 @@ expect = "invalid"
 
     #[test]
     fn a_rare_bug_is_looked_for_often_enough() {
-        let check = |rate| Check { rate: Some(rate), ..Check::default() };
-        assert_eq!((check(1.0).runs(), check(0.5).runs(), check(0.1).runs()), (1, 5, 29));
+        let check = |rate| GateCheck { rate: Some(rate), ..GateCheck::default() };
+        assert_eq!((check(1.0).n_runs(), check(0.5).n_runs(), check(0.1).n_runs()), (1, 5, 29));
     }
 
     #[test]
     fn the_old_version_runs_without_the_bugs_of_the_new_one() {
         let run = "quorum --upgrade-from /old/squall --schema-bug --bug Q01".to_owned();
-        let check = Check { run, ..Check::default() };
+        let check = GateCheck { run, ..GateCheck::default() };
         assert_eq!(check.upgraded_from(), Some("/old/squall".into()));
-        let old = check.words(7, Arm::Old).join(" ");
+        let old = check.run_args(7, TestedVersion::Old).join(" ");
         assert_eq!(old, "quorum --upgrade-from /old/squall --seed=7 --program=/old/squall");
     }
 }

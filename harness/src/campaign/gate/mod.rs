@@ -5,11 +5,11 @@
 //! runs varies by half. A limit passes if the measured interval lies entirely below it, fails if
 //! the interval lies entirely above it, and is inconclusive otherwise.
 
+mod evaluate;
+mod execute;
 mod file;
-mod judge;
-mod play;
 pub(crate) mod report;
 
-pub(crate) use self::file::{Arm, Check, Demo, Expected, Gate};
-pub(crate) use self::judge::{Answer, Outcome};
-pub(crate) use self::play::{Checked, play};
+pub(crate) use self::evaluate::{GateOutcome, RequirementResult};
+pub(crate) use self::execute::{GateCheckResult, run_checks};
+pub(crate) use self::file::{DemoInfo, ExpectedVerdict, GateCheck, GateFile, TestedVersion};

@@ -11,26 +11,26 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use maud::{Markup, html};
 use squall_checker::sorting;
 
-use crate::campaign::compare::Measured;
-use crate::campaign::gate::{Answer, Checked, Outcome};
+use crate::campaign::compare::RunMeasurements;
+use crate::campaign::gate::{GateCheckResult, GateOutcome, RequirementResult};
 use crate::report::debug_build;
-use crate::report::links::of_run;
-use crate::report::page::{Kind, cells, frame, sentence, table};
-use crate::report::words::{plural, shown, wrapped};
-use crate::systems::program::Program;
+use crate::report::formatting::{escape_text, plural, wrap_text};
+use crate::report::links::run_links;
+use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
+use crate::systems::program::TestedProgram;
 
-fn word(outcome: Outcome) -> &'static str {
+fn outcome_label(outcome: GateOutcome) -> &'static str {
     match outcome {
-        Outcome::Passed => "passed",
-        Outcome::Unknown => "unknown",
-        Outcome::Failed => "FAILED",
+        GateOutcome::Passed => "passed",
+        GateOutcome::Unknown => "unknown",
+        GateOutcome::Failed => "FAILED",
     }
 }
 
 /// Returns the gate's verdict as one sentence.
-fn headline(checks: &[Checked]) -> String {
+fn headline(checks: &[GateCheckResult]) -> String {
     let count = |wanted| checks.iter().filter(|check| check.outcome == wanted).count();
-    let (failed, unknown) = (count(Outcome::Failed), count(Outcome::Unknown));
+    let (failed, unknown) = (count(GateOutcome::Failed), count(GateOutcome::Unknown));
     match (failed, unknown) {
         (0, 0) if checks.len() == 1 => "The release may ship: the check passed".into(),
         (0, 0) => format!("The release may ship: all {} checks passed", checks.len()),
@@ -48,54 +48,57 @@ fn headline(checks: &[Checked]) -> String {
 }
 
 /// Returns one line for each program under test.
-fn programs(checks: &[Checked]) -> Vec<String> {
-    let all: BTreeSet<&Program> = sorting::set(checks.iter().filter_map(|it| it.program.as_ref()));
-    let told = |program: &Program| {
+fn describe_programs(checks: &[GateCheckResult]) -> Vec<String> {
+    let all: BTreeSet<&TestedProgram> =
+        sorting::collect_set(checks.iter().filter_map(|it| it.program.as_ref()));
+    let describe = |program: &TestedProgram| {
         let changed = std::fs::metadata(&program.path).and_then(|found| found.modified()).ok();
-        let of = changed
+        let modified = changed
             .map(|at| DateTime::<Utc>::from(at).format(", modified %Y-%m-%d %H:%M").to_string());
-        shown(&program.describe()) + &of.unwrap_or_default()
+        escape_text(&program.describe()) + &modified.unwrap_or_default()
     };
-    all.into_iter().map(told).collect()
+    all.into_iter().map(describe).collect()
 }
 
 /// Returns the warning to show if a debug build executed any of the runs.
-fn debug_warning(checks: &[Checked]) -> Option<&'static str> {
+fn debug_warning(checks: &[GateCheckResult]) -> Option<&'static str> {
     let mut runs = checks.iter().flat_map(|check| &check.runs);
     runs.any(|run| run.debug_build).then_some(debug_build::WARNING)
 }
 
 /// Renders the verdict, and each check with its reasons, as terminal text.
-pub(crate) fn text(checks: &[Checked]) -> String {
+pub(crate) fn render_text(checks: &[GateCheckResult]) -> String {
     let mut text = format!("{}\n", headline(checks));
-    for program in programs(checks) {
+    for program in describe_programs(checks) {
         let _ = writeln!(text, "program under test: {program}");
     }
-    text.extend(debug_warning(checks).map(|warning| wrapped(warning, "", "")));
+    text.extend(debug_warning(checks).map(|warning| wrap_text(warning, "", "")));
     text.push('\n');
     for check in checks {
-        let _ = writeln!(text, "{:<8} {}", word(check.outcome), shown(&check.name));
+        let _ = writeln!(text, "{:<8} {}", outcome_label(check.outcome), escape_text(&check.name));
         for reason in &check.reasons {
-            text.push_str(&wrapped(&shown(reason), "         ", "         "));
+            text.push_str(&wrap_text(&escape_text(reason), "         ", "         "));
         }
         for example in &check.examples {
-            text.push_str(&wrapped(&shown(&example.sentence), "         ", "         "));
-            let _ = writeln!(text, "         {}", shown(&example.run.display().to_string()));
+            text.push_str(&wrap_text(&escape_text(&example.sentence), "         ", "         "));
+            let _ = writeln!(text, "         {}", escape_text(&example.run.display().to_string()));
         }
     }
     text
 }
 
 /// Renders the results as Markdown for a pull request or a CI job summary.
-pub(crate) fn markdown(checks: &[Checked]) -> String {
-    let programs: String =
-        programs(checks).iter().map(|it| format!("Program under test: `{it}`\n\n")).collect();
+pub(crate) fn render_markdown(checks: &[GateCheckResult]) -> String {
+    let programs: String = describe_programs(checks)
+        .iter()
+        .map(|it| format!("Program under test: `{it}`\n\n"))
+        .collect();
     let mut text = format!(
         "## {}\n\n{programs}| check | result | details |\n|---|---|---|\n",
         headline(checks)
     );
     // Escape `|`, which would end the table cell, and `<`, which would start an HTML tag.
-    let cell = |text: &str| shown(text).replace('|', "\\|").replace('<', "&lt;");
+    let cell = |text: &str| escape_text(text).replace('|', "\\|").replace('<', "&lt;");
     for check in checks {
         let examples = check
             .examples
@@ -103,7 +106,7 @@ pub(crate) fn markdown(checks: &[Checked]) -> String {
             .map(|it| format!("{} `{}`", cell(&it.sentence), it.run.display()));
         let reasons = check.reasons.iter().map(|reason| cell(reason));
         let reasons: Vec<String> = reasons.chain(examples).collect();
-        let (name, word) = (cell(&check.name), word(check.outcome));
+        let (name, word) = (cell(&check.name), outcome_label(check.outcome));
         let _ = writeln!(text, "| {name} | {word} | {} |", reasons.join("<br>"));
     }
     text.extend(debug_warning(checks).map(|warning| format!("\n{warning}\n")));
@@ -112,75 +115,76 @@ pub(crate) fn markdown(checks: &[Checked]) -> String {
 
 /// Renders the results as an HTML page with the metrics of each run. `subject` names what was
 /// checked, and links are relative to `out`.
-pub(crate) fn page(checks: &[Checked], how: &str, out: &Path) -> String {
-    let worst = checks.iter().map(|check| check.outcome).max().unwrap_or(Outcome::Unknown);
+pub(crate) fn render_html(checks: &[GateCheckResult], subject: &str, out: &Path) -> String {
+    let worst = checks.iter().map(|check| check.outcome).max().unwrap_or(GateOutcome::Unknown);
     let (sign, token, verdict) = match worst {
-        Outcome::Passed => ("✓", "good", "PASSED"),
-        Outcome::Unknown => ("?", "unknown", "UNKNOWN"),
-        Outcome::Failed => ("✕", "bad", "FAILED"),
+        GateOutcome::Passed => ("✓", "good", "PASSED"),
+        GateOutcome::Unknown => ("?", "unknown", "UNKNOWN"),
+        GateOutcome::Failed => ("✕", "bad", "FAILED"),
     };
     let main = html! {
         main {
-            p.crumb { b { "squall" } span { "gate" } span { (how) } }
+            p.crumb { b { "squall" } span { "gate" } span { (subject) } }
             h1 { span class=(token) { (sign) " " (verdict) } b { (headline(checks)) "." } }
-            @for program in programs(checks) {
+            @for program in describe_programs(checks) {
                 p { "Program under test: " code { (program) } }
             }
             section {
                 h2 { "Checks" }
-                @for check in checks { (answers(check, out)) }
+                @for check in checks { (render_requirements(check, out)) }
             }
             section {
                 h2 { "Runs" }
-                @for check in checks { h3 { (shown(&check.name)) } (runs(check)) }
+                @for check in checks { h3 { (escape_text(&check.name)) } (render_runs_table(check)) }
                 p.note { "Times are in ms. Latencies are measured during the fault phase." }
                 @if let Some(warning) = debug_warning(checks) { p.note { (warning) } }
             }
         }
     };
-    frame("squall gate", Kind::Still, &main)
+    render_document("squall gate", PageKind::Static, &main)
 }
 
 /// Renders a check's requirements, measurements and links to example runs.
-fn answers(check: &Checked, out: &Path) -> Markup {
-    let pill = |outcome: Outcome| {
+fn render_requirements(check: &GateCheckResult, out: &Path) -> Markup {
+    let pill = |outcome: GateOutcome| {
         let token = match outcome {
-            Outcome::Passed => "✓ passed",
-            Outcome::Unknown => "? unknown",
-            Outcome::Failed => "✕ failed",
+            GateOutcome::Passed => "✓ passed",
+            GateOutcome::Unknown => "? unknown",
+            GateOutcome::Failed => "✕ failed",
         };
         let color = ["good", "unknown", "bad"][outcome as usize];
         html! { span class=(format!("pill {color}")) { (token) } }
     };
-    let row = |answer: &Answer| {
-        let [asked, measured] = cells([shown(&answer.asked), shown(&answer.measured)]);
-        ([asked, measured, pill(answer.outcome)], answer.outcome == Outcome::Failed)
+    let row = |answer: &RequirementResult| {
+        let [asked, measured] =
+            text_cells([escape_text(&answer.asked), escape_text(&answer.measured)]);
+        ([asked, measured, pill(answer.outcome)], answer.outcome == GateOutcome::Failed)
     };
     html! {
-        h3 { (shown(&check.name)) " " (pill(check.outcome)) }
+        h3 { (escape_text(&check.name)) " " (pill(check.outcome)) }
         @if check.answers.is_empty() {
-            @for reason in &check.reasons { p { (sentence(&shown(reason))) } }
+            @for reason in &check.reasons { p { (to_sentence(&escape_text(reason))) } }
         } @else {
-            (table(["requirement", "measured", "result"], check.answers.iter().map(row)))
+            (html_table(["requirement", "measured", "result"], check.answers.iter().map(row)))
         }
         @for example in &check.examples {
-            p.links { (shown(&example.sentence)) (of_run(out, &example.run)) }
+            p.links { (escape_text(&example.sentence)) (run_links(out, &example.run)) }
         }
-        p.note { code { "squall run " (shown(&check.run)) } }
+        p.note { code { "squall run " (escape_text(&check.run)) } }
     }
 }
 
-fn runs(check: &Checked) -> Markup {
-    let row = |(version, number, run): (&str, usize, &Measured)| {
+fn render_runs_table(check: &GateCheckResult) -> Markup {
+    let row = |(version, number, run): (&str, usize, &RunMeasurements)| {
         let ms = |value: Option<f64>| match value {
             Some(value) if value.is_finite() => format!("{value:.1}"),
             Some(_) => "never".into(),
             None => "-".into(),
         };
         // If the check passed despite a violation, the violation was expected.
-        let is_wanted = run.violated == Some(true) && check.outcome == Outcome::Passed;
+        let is_expected = run.violated == Some(true) && check.outcome == GateOutcome::Passed;
         let verdict = match run.violated {
-            Some(true) if is_wanted => "violation, as expected",
+            Some(true) if is_expected => "violation, as expected",
             Some(true) => "violation",
             Some(false) => "valid",
             None => "inconclusive",
@@ -193,11 +197,11 @@ fn runs(check: &Checked) -> Markup {
             ms(run.read.map(|read| read.p99_ms)),
             ms(run.write.map(|write| write.p99_ms)),
         ];
-        (cells(texts), run.violated == Some(true) && !is_wanted)
+        (text_cells(texts), run.violated == Some(true) && !is_expected)
     };
     let new = check.runs.iter().enumerate().map(|(number, run)| ("", number, run));
     let old = check.old.iter().enumerate().map(|(number, run)| ("old version, ", number, run));
-    table(
+    html_table(
         ["run", "verdict", "read outage", "write outage", "read p99", "write p99"],
         new.chain(old).map(row),
     )
@@ -207,21 +211,21 @@ fn runs(check: &Checked) -> Markup {
 ///
 /// # Errors
 /// Fails if XML serialisation fails.
-pub(crate) fn junit(checks: &[Checked]) -> Result<String> {
+pub(crate) fn render_junit(checks: &[GateCheckResult]) -> Result<String> {
     let mut suite = TestSuite::new("squall gate");
     for check in checks {
         let mut status = match check.outcome {
-            Outcome::Passed => TestCaseStatus::success(),
-            Outcome::Unknown => TestCaseStatus::non_success(NonSuccessKind::Error),
-            Outcome::Failed => TestCaseStatus::non_success(NonSuccessKind::Failure),
+            GateOutcome::Passed => TestCaseStatus::success(),
+            GateOutcome::Unknown => TestCaseStatus::non_success(NonSuccessKind::Error),
+            GateOutcome::Failed => TestCaseStatus::non_success(NonSuccessKind::Failure),
         };
-        if check.outcome != Outcome::Passed {
+        if check.outcome != GateOutcome::Passed {
             let examples =
                 check.examples.iter().map(|it| format!("{} {}", it.sentence, it.run.display()));
-            let said: Vec<String> = check.reasons.iter().cloned().chain(examples).collect();
-            status.set_message(shown(&said.join("; ")));
+            let messages: Vec<String> = check.reasons.iter().cloned().chain(examples).collect();
+            status.set_message(escape_text(&messages.join("; ")));
         }
-        suite.add_test_case(TestCase::new(shown(&check.name), status));
+        suite.add_test_case(TestCase::new(escape_text(&check.name), status));
     }
     let mut report = Report::new("squall");
     report.add_test_suite(suite);
@@ -234,7 +238,7 @@ mod tests {
 
     #[test]
     fn one_failure_keeps_a_version_from_shipping() {
-        let check = |name: &str, outcome| Checked {
+        let check = |name: &str, outcome| GateCheckResult {
             name: name.into(),
             run: "raft".into(),
             program: None,
@@ -245,15 +249,15 @@ mod tests {
             runs: Vec::new(),
             old: Vec::new(),
         };
-        let passed = check("raft survives", Outcome::Passed);
-        let failed = check("reads are fast", Outcome::Failed);
-        let unknown = check("writes are fast", Outcome::Unknown);
-        assert!(text(std::slice::from_ref(&passed)).starts_with("The release may ship"));
+        let passed = check("raft survives", GateOutcome::Passed);
+        let failed = check("reads are fast", GateOutcome::Failed);
+        let unknown = check("writes are fast", GateOutcome::Unknown);
+        assert!(render_text(std::slice::from_ref(&passed)).starts_with("The release may ship"));
         assert!(
-            text(&[passed.clone(), unknown.clone()])
+            render_text(&[passed.clone(), unknown.clone()])
                 .starts_with("The release gate is inconclusive")
         );
-        insta::assert_snapshot!(text(&[passed.clone(), unknown.clone(), failed.clone()]), @r"
+        insta::assert_snapshot!(render_text(&[passed.clone(), unknown.clone(), failed.clone()]), @r"
         The release must not ship: 1 of 3 checks failed
 
         passed   raft survives
@@ -263,11 +267,13 @@ mod tests {
         FAILED   reads are fast
                  the reason
         ");
-        let hostile = check("<script>|", Outcome::Passed);
-        assert!(markdown(std::slice::from_ref(&hostile)).contains("| &lt;script>\\| | passed |"));
-        let page = page(&[failed.clone(), hostile], "gate.toml", Path::new("."));
+        let hostile = check("<script>|", GateOutcome::Passed);
+        assert!(
+            render_markdown(std::slice::from_ref(&hostile)).contains("| &lt;script>\\| | passed |")
+        );
+        let page = render_html(&[failed.clone(), hostile], "gate.toml", Path::new("."));
         assert!(page.contains("FAILED") && !page.contains("<script"));
-        let xml = junit(&[passed, unknown, failed]).expect("XML");
+        let xml = render_junit(&[passed, unknown, failed]).expect("XML");
         let read = Report::deserialize_from_str(&xml).expect("a reader takes it");
         let suite = &read.test_suites[0];
         assert_eq!((suite.tests, suite.errors, suite.failures), (3, 1, 1));

@@ -7,30 +7,30 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use squall_checker::verdict::Verdict;
 
-use super::recall::Broken;
-use crate::campaign::replay::Tail;
-use crate::campaign::{Seen, Trials};
+use super::original::OriginalViolation;
+use crate::campaign::replay::AppendTrigger;
+use crate::campaign::{AttemptOutcome, Reproducer};
 use crate::exit::{self, usage};
 use crate::options::history_file::{self, HistoryArgs};
-use crate::options::plan::read;
+use crate::options::plan::read_plan;
 use crate::plan::Plan;
+use crate::report::formatting::confidence_interval;
 use crate::report::stdout;
-use crate::report::words::confidence_interval;
-use crate::results::Input;
-use crate::run::faults::triggers::past;
+use crate::results::CheckInput;
+use crate::run::faults::triggers::recorded;
 use crate::sim;
-use crate::statistics::wilson;
+use crate::statistics::wilson_interval;
 
 /// Maximum number of attempts per level before the best level is chosen.
-const TRIES: u32 = 10;
+const ATTEMPTS_MAX: u32 = 10;
 
 /// Number of reproductions at one level that ends the comparison early.
-const HITS: u32 = 3;
+const HITS_TO_DECIDE: u32 = 3;
 
 /// What is made again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Level {
+pub(crate) enum ReplayLevel {
     /// Inject each fault at the same time and on the same nodes as in the original run
     Recorded,
     /// Rerun the plan that the original seed generated, and choose the target nodes again: a fault
@@ -54,16 +54,16 @@ pub(crate) enum Level {
     Simulator,
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for ReplayLevel {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Level::Recorded => "recorded",
-            Level::Seed => "seed",
-            Level::Events => "events",
-            Level::Leader => "leader",
-            Level::Stall => "stall",
-            Level::Best => "best",
-            Level::Simulator => "simulator",
+            ReplayLevel::Recorded => "recorded",
+            ReplayLevel::Seed => "seed",
+            ReplayLevel::Events => "events",
+            ReplayLevel::Leader => "leader",
+            ReplayLevel::Stall => "stall",
+            ReplayLevel::Best => "best",
+            ReplayLevel::Simulator => "simulator",
         })
     }
 }
@@ -72,83 +72,90 @@ impl fmt::Display for Level {
 ///
 /// # Errors
 /// Returns a usage error if the run did not record enough for this level.
-pub(crate) fn plan(
-    level: Level,
+pub(crate) fn plan_for_level(
+    level: ReplayLevel,
     recorded: &Plan,
-    input: &Input,
+    input: &CheckInput,
     history: &HistoryArgs,
 ) -> Result<Plan> {
     let refuse = |why: &str| usage(format!("--level {level}: {why}"), "use `--level recorded`");
     match level {
-        Level::Recorded | Level::Best | Level::Simulator => Ok(recorded.clone()),
-        Level::Seed => {
-            let drawn = input.folder().map(|folder| folder.plan()).filter(|plan| plan.is_file());
-            read(&drawn.ok_or_else(|| refuse("this run has no plan.json"))?)
+        ReplayLevel::Recorded | ReplayLevel::Best | ReplayLevel::Simulator => Ok(recorded.clone()),
+        ReplayLevel::Seed => {
+            let generated = input.run_dir().map(|dir| dir.plan()).filter(|plan| plan.is_file());
+            read_plan(&generated.ok_or_else(|| refuse("this run has no plan.json"))?)
         }
-        Level::Events | Level::Leader | Level::Stall => {
-            let tail = match level {
-                Level::Events => Tail::AsBefore,
-                Level::Leader => Tail::OfLeader,
-                _ => Tail::Stalled,
+        ReplayLevel::Events | ReplayLevel::Leader | ReplayLevel::Stall => {
+            let trigger = match level {
+                ReplayLevel::Events => AppendTrigger::AsRecorded,
+                ReplayLevel::Leader => AppendTrigger::OnLeader,
+                _ => AppendTrigger::StallLeader,
             };
-            triggered(recorded, input, history, tail)?
+            triggered_plan(recorded, input, history, trigger)?
                 .ok_or_else(|| refuse("this run has no fault that can be triggered by an event"))
         }
     }
 }
 
 /// Returns every distinct variant of the recorded plan with event-triggered faults.
-pub(crate) fn all_triggered(
+pub(crate) fn triggered_variants(
     recorded: &Plan,
-    input: &Input,
+    input: &CheckInput,
     history: &HistoryArgs,
 ) -> Result<Vec<Plan>> {
     let mut plans = Vec::new();
-    for tail in [Tail::OfLeader, Tail::Stalled, Tail::AsBefore] {
-        let plan = triggered(recorded, input, history, tail)?;
+    for trigger in [AppendTrigger::OnLeader, AppendTrigger::StallLeader, AppendTrigger::AsRecorded]
+    {
+        let plan = triggered_plan(recorded, input, history, trigger)?;
         plans.extend(plan.filter(|plan| !plans.contains(plan)));
     }
     Ok(plans)
 }
 
 /// Returns the recorded plan with event-triggered faults, or `None` if that changes nothing.
-fn triggered(
+fn triggered_plan(
     recorded: &Plan,
-    input: &Input,
+    input: &CheckInput,
     history: &HistoryArgs,
-    tail: Tail,
+    trigger: AppendTrigger,
 ) -> Result<Option<Plan>> {
-    let history = history_file::read(&input.history(), history)?;
-    let past = input.folder().map(|folder| past::of(folder, &history)).unwrap_or_default();
-    Ok(recorded.triggered(&history, &past, tail))
+    let history = history_file::read_history(&input.history(), history)?;
+    let past = input.run_dir().map(|dir| recorded::read_events(dir, &history)).unwrap_or_default();
+    Ok(recorded.with_event_triggers(&history, &past, trigger))
 }
 
 /// Tries all levels in turn and returns the one that reproduced the violation most often,
 /// preferring the earliest on a tie. Returns `None` if the user interrupted it.
-pub(crate) fn best(
+pub(crate) fn find_best_level(
     recorded: &Plan,
-    input: &Input,
+    input: &CheckInput,
     history: &HistoryArgs,
-    trials: &mut Trials,
-) -> Result<Option<(Level, Plan)>> {
-    let mut plans: Vec<(Level, Plan, u32)> = Vec::new();
-    for level in [Level::Recorded, Level::Events, Level::Leader, Level::Stall, Level::Seed] {
-        let plan = plan(level, recorded, input, history).ok();
+    reproducer: &mut Reproducer,
+) -> Result<Option<(ReplayLevel, Plan)>> {
+    let mut plans: Vec<(ReplayLevel, Plan, u32)> = Vec::new();
+    for level in [
+        ReplayLevel::Recorded,
+        ReplayLevel::Events,
+        ReplayLevel::Leader,
+        ReplayLevel::Stall,
+        ReplayLevel::Seed,
+    ] {
+        let plan = plan_for_level(level, recorded, input, history).ok();
         let is_new = |plan: &Plan| plans.iter().all(|(_, other, _)| other != plan);
         plans.extend(plan.filter(is_new).map(|plan| (level, plan, 0)));
     }
     let mut tries = 0;
-    while tries < TRIES && plans.iter().all(|(_, _, hits)| *hits < HITS) {
+    while tries < ATTEMPTS_MAX && plans.iter().all(|(_, _, hits)| *hits < HITS_TO_DECIDE) {
         tries += 1;
         for (_, plan, hits) in &mut plans {
-            let Some(trial) = trials.run(plan)? else { return Ok(None) };
-            *hits += u32::from(trial.seen == Seen::Hit);
+            let Some(attempt) = reproducer.run(plan)? else { return Ok(None) };
+            *hits += u32::from(attempt.outcome == AttemptOutcome::Hit);
         }
     }
-    trials.clean();
+    reproducer.remove_run_dirs();
     let hits: Vec<String> =
         plans.iter().map(|(level, _, hits)| format!("{level} {hits}")).collect();
-    stdout::note(&format!(
+    stdout::print_note(&format!(
         "number of violations in {tries} attempts with each `--level`: {}",
         hits.join(", ")
     ));
@@ -158,22 +165,26 @@ pub(crate) fn best(
 
 /// Simulates `plan` with `runs` seeds, and prints the reproduction rate and the first seed that
 /// reproduces the violation deterministically. Returns the exit code.
-pub(crate) fn simulate(plan: &Plan, wanted: Option<&Broken>, runs: u32) -> Result<u8> {
+pub(crate) fn replay_in_simulator(
+    plan: &Plan,
+    target: Option<&OriginalViolation>,
+    runs: u32,
+) -> Result<u8> {
     let (mut hits, mut first) = (0, None);
     for number in 0..runs {
         let seed = crate::seed::derived_seed(plan.seed, number.into());
         let seeded = Plan { seed, ..plan.clone() };
         let report = sim::simulate(&seeded, &sim::Options::default())
             .map_err(|error| usage(error, "use `--level recorded`"))?;
-        let mut findings = report.judgement.iter().flat_map(|judgement| &judgement.findings);
+        let mut findings = report.judgement.iter().flat_map(|result| &result.findings);
         let is_hit = findings.any(|finding| {
-            let is_wanted = wanted.is_none_or(|wanted| finding.rule == wanted.rule);
+            let is_wanted = target.is_none_or(|target| finding.rule == target.rule);
             finding.verdict == Verdict::Invalid && is_wanted
         });
         hits += u32::from(is_hit);
         first = first.or(is_hit.then_some(seed));
     }
-    let interval = confidence_interval(wilson(hits, runs));
+    let interval = confidence_interval(wilson_interval(hits, runs));
     stdout::print(&format!(
         "the violation reproduced in {hits} of {runs} simulated runs ({interval})\n"
     ));

@@ -2,7 +2,7 @@
 
 mod from_history;
 pub(crate) mod levels;
-pub(crate) mod recall;
+pub(crate) mod original;
 mod triggered;
 
-pub(crate) use self::triggered::Tail;
+pub(crate) use self::triggered::AppendTrigger;

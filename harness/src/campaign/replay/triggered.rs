@@ -8,29 +8,31 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
 use squall_checker::history::operation::Operation;
-use squall_checker::judge::timeline::Timeline;
 use squall_checker::sorting;
-use squall_nemeses::Mechanism;
+use squall_nemeses::FaultMechanism;
 
 use crate::codec;
-use crate::plan::schedule::when::{Nth, On, Seen, When};
+use crate::plan::schedule::trigger::{
+    EventOccurrence, FaultTrigger, ObservedNodeEvent, TriggerNode,
+};
 use crate::plan::{Injection, Plan};
-use crate::run::faults::triggers::past::Past;
+use crate::run::faults::triggers::recorded::RecordedEvents;
 
 const NS_PER_MS: u64 = 1_000_000;
 
 /// Selects the log append that triggers a replayed fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tail {
+pub(crate) enum AppendTrigger {
     /// An append like the last one before the original fault, on the leader or on a follower.
-    AsBefore,
+    AsRecorded,
     /// An append on the leader, before any other node has the entry.
-    OfLeader,
+    OnLeader,
     /// Like `OnLeader`, but leadership transfers and membership changes become pauses of the
     /// leader, which leave more entries partially replicated.
-    Stalled,
+    StallLeader,
 }
 
 /// Minimum pause of a stalled leader, long enough for two elections.
@@ -42,108 +44,120 @@ const WINDOW_NS: u64 = 100 * NS_PER_MS;
 impl Plan {
     /// Returns this plan with each fault triggered by the event that preceded it in `history`, or
     /// `None` if that changes nothing.
-    pub(crate) fn triggered(&self, history: &History, past: &Past, tail: Tail) -> Option<Plan> {
-        let timeline = Timeline::of(history);
+    pub(crate) fn with_event_triggers(
+        &self,
+        history: &History,
+        past: &RecordedEvents,
+        trigger: AppendTrigger,
+    ) -> Option<Plan> {
+        let timeline = Timeline::from_history(history);
         let began_ns = timeline.phase_began_ns("warm-up")?;
         let mut plan = self.clone();
-        for place in 0..plan.schedule.len() {
-            let planned = plan.schedule[place].clone();
+        for index in 0..plan.schedule.len() {
+            let planned = plan.schedule[index].clone();
             let injected = timeline.injected().find(|injected| injected.id == planned.id);
-            let is_of_system = planned.fault.mechanism() == Mechanism::System;
+            let is_admin_request = planned.fault.mechanism() == FaultMechanism::System;
             // Use the time of the request, since the roles have changed by the time it completes.
             let began = injected.and_then(|injected| {
-                if is_of_system { injected.asked_ns } else { injected.applied_ns }
+                if is_admin_request { injected.asked_ns } else { injected.applied_ns }
             });
             let Some(at_ns) = began.filter(|_| planned.when.is_none()) else { continue };
-            let moment = Moment { at_ns, began_ns, past, tail };
-            if is_of_system && tail == Tail::Stalled {
+            let moment = FaultMoment { at_ns, load_start_ns: began_ns, past, trigger };
+            if is_admin_request && trigger == AppendTrigger::StallLeader {
                 let end_ms = self.timing.warm_up_ms + self.timing.storm_ms;
                 let for_ms = planned.for_ms.max(STALL_MS).min(end_ms - planned.at_ms);
-                let when = When::Append(Nth { nth: 1, on: Some(On::Leader) });
+                let when =
+                    FaultTrigger::Append(EventOccurrence { nth: 1, on: Some(TriggerNode::Leader) });
                 let pause = json!({ "pause": { "target": "leader" } });
                 let fault = codec::from_value(&pause).expect("it is a fault");
                 let stalled =
                     Injection { for_ms, when: Some(when), fault, struck: None, ..planned };
-                plan.schedule[place] = stalled;
+                plan.schedule[index] = stalled;
                 continue;
             }
             // The system handles an admin request at its own pace, so it cannot be tied to an
             // event.
-            let bound = if is_of_system {
+            let bound = if is_admin_request {
                 planned.clone()
             } else {
-                let (when, armed_ns) = moment.event(&planned, history);
+                let (when, armed_ns) = moment.preceding_event(&planned, history);
                 let armed_ms = armed_ns.saturating_sub(began_ns) / NS_PER_MS;
                 let at_ms = armed_ms.clamp(self.timing.warm_up_ms, planned.at_ms);
                 Injection { at_ms, when: Some(when), ..planned.clone() }
             };
-            let aimed = moment.aim(&bound, &self.node_names()).unwrap_or_else(|| bound.clone());
+            let aimed = moment
+                .retarget_by_role(&bound, &self.node_names())
+                .unwrap_or_else(|| bound.clone());
             // Not every fault supports every target, so use the first variant that is valid.
             for choice in [aimed, bound, planned] {
-                plan.schedule[place] = choice;
+                plan.schedule[index] = choice;
                 if plan.validate().is_ok() {
                     break;
                 }
             }
         }
         let kinds = plan.schedule.iter().map(|injection| injection.fault.kind().to_owned());
-        let kinds: BTreeSet<String> = sorting::set(kinds);
+        let kinds: BTreeSet<String> = sorting::collect_set(kinds);
         plan.requested.retain(|kind| kinds.contains(kind));
         (plan != *self && plan.validate().is_ok()).then_some(plan)
     }
 }
 
 /// The moment at which a fault took effect in the original run.
-struct Moment<'a> {
+struct FaultMoment<'a> {
     at_ns: u64,
     /// Start time of the workload.
-    began_ns: u64,
-    past: &'a Past,
-    tail: Tail,
+    load_start_ns: u64,
+    past: &'a RecordedEvents,
+    trigger: AppendTrigger,
 }
 
-impl Moment<'_> {
+impl FaultMoment<'_> {
     /// Returns the trigger for the last event before the fault, and the time at which to arm it.
-    fn event(&self, injection: &Injection, history: &History) -> (When, u64) {
-        let Moment { at_ns, .. } = *self;
-        let any = |on| Nth { nth: 1, on };
+    fn preceding_event(&self, injection: &Injection, history: &History) -> (FaultTrigger, u64) {
+        let FaultMoment { at_ns, .. } = *self;
+        let any = |on| EventOccurrence { nth: 1, on };
         let from_ns = at_ns.saturating_sub(WINDOW_NS);
-        if let Some((leader, elected_ns)) = self.leader() {
+        if let Some((leader, elected_ns)) = self.latest_leader() {
             if at_ns - elected_ns < WINDOW_NS {
                 let armed_ns = elected_ns.saturating_sub(WINDOW_NS);
-                return (When::LeaderElected(any(None)), armed_ns);
+                return (FaultTrigger::LeaderElected(any(None)), armed_ns);
             }
             // Whether followers had the last entry determines whether a new leader knows it.
-            let of_all = self.tail == Tail::AsBefore;
+            let of_all = self.trigger == AppendTrigger::AsRecorded;
             let nodes = self.past.keys().filter(|node| of_all || *node == leader);
-            let appends =
-                nodes.filter_map(|node| Some((self.last(node, Seen::Appends)?, node.as_str())));
+            let appends = nodes.filter_map(|node| {
+                Some((self.last_event_ns(node, ObservedNodeEvent::Appends)?, node.as_str()))
+            });
             if let Some((append_ns, node)) = appends.max() {
-                let on = if node == leader { On::Leader } else { On::Follower };
-                return (When::Append(any(Some(on))), append_ns.max(from_ns));
+                let on = if node == leader { TriggerNode::Leader } else { TriggerNode::Follower };
+                return (FaultTrigger::Append(any(Some(on))), append_ns.max(from_ns));
             }
         }
-        let target = injection.struck.as_ref().and_then(|struck| struck.nodes.first());
-        let append = target.and_then(|target| Some((target, self.last(target, Seen::Appends)?)));
+        let target = injection.struck.as_ref().and_then(|targets| targets.nodes.first());
+        let append = target.and_then(|target| {
+            Some((target, self.last_event_ns(target, ObservedNodeEvent::Appends)?))
+        });
         if let Some((target, append_ns)) = append {
-            let on = On::Node(target.clone());
-            return (When::Append(any(Some(on))), append_ns.max(from_ns));
+            let on = TriggerNode::Node(target.clone());
+            return (FaultTrigger::Append(any(Some(on))), append_ns.max(from_ns));
         }
         let ended = history.operations.iter().filter_map(Operation::returned_ns);
-        let completed = ended.filter(|ended_ns| (self.began_ns..=at_ns).contains(ended_ns)).count();
-        (When::Operations { completed: completed as u64 }, self.began_ns)
+        let completed =
+            ended.filter(|ended_ns| (self.load_start_ns..=at_ns).contains(ended_ns)).count();
+        (FaultTrigger::Operations { completed: completed as u64 }, self.load_start_ns)
     }
 
     /// Returns the time at which `node` last reported an event of this kind before the fault.
-    fn last(&self, node: &str, wanted: Seen) -> Option<u64> {
-        let told = self.past.get(node)?.iter().filter(|(time_ns, _)| *time_ns <= self.at_ns);
-        told.rev().find(|(_, seen)| *seen == wanted).map(|(time_ns, _)| *time_ns)
+    fn last_event_ns(&self, node: &str, kind: ObservedNodeEvent) -> Option<u64> {
+        let events = self.past.get(node)?.iter().filter(|(time_ns, _)| *time_ns <= self.at_ns);
+        events.rev().find(|(_, seen)| *seen == kind).map(|(time_ns, _)| *time_ns)
     }
 
     /// Returns the most recently elected leader and the time of its election.
-    fn leader(&self) -> Option<(&str, u64)> {
+    fn latest_leader(&self) -> Option<(&str, u64)> {
         let elected = self.past.keys().filter_map(|node| {
-            let elected_ns = self.last(node, Seen::Leads)?;
+            let elected_ns = self.last_event_ns(node, ObservedNodeEvent::Leads)?;
             Some((node.as_str(), elected_ns))
         });
         elected.max_by_key(|(_, elected_ns)| *elected_ns)
@@ -151,8 +165,8 @@ impl Moment<'_> {
 
     /// Retargets the fault at the role that its original target had. Returns `None` if the fault
     /// has no single target or the system has no leader.
-    fn aim(&self, injection: &Injection, nodes: &[String]) -> Option<Injection> {
-        let (leader, _) = self.leader()?;
+    fn retarget_by_role(&self, injection: &Injection, nodes: &[String]) -> Option<Injection> {
+        let (leader, _) = self.latest_leader()?;
         let [target] = &injection.struck.as_ref()?.nodes[..] else { return None };
         let role = if target == leader {
             json!("leader")
@@ -161,22 +175,22 @@ impl Moment<'_> {
             let others = nodes.iter().filter(|node| *node != target);
             json!({ "follower": { "order": std::iter::once(target).chain(others).collect::<Vec<_>>() } })
         };
-        let mut fault = codec::value(&injection.fault);
-        aim_at(&mut fault, &role).then_some(())?;
+        let mut fault = codec::to_value(&injection.fault);
+        set_target(&mut fault, &role).then_some(())?;
         let fault = codec::from_value(&fault).ok()?;
         Some(Injection { fault, struck: None, ..injection.clone() })
     }
 }
 
 /// Replaces the `target` field in the JSON of any kind of fault. Returns whether there was one.
-fn aim_at(fault: &mut Value, role: &Value) -> bool {
+fn set_target(fault: &mut Value, role: &Value) -> bool {
     let Some(fields) = fault.as_object_mut() else { return false };
     match fields.get_mut("target") {
         Some(target) => {
             *target = role.clone();
             true
         }
-        None => fields.values_mut().any(|field| aim_at(field, role)),
+        None => fields.values_mut().any(|field| set_target(field, role)),
     }
 }
 
@@ -185,14 +199,14 @@ mod tests {
     use litemap::LiteMap;
 
     use super::*;
-    use crate::plan::tests::plan_of;
+    use crate::plan::tests::plan_with_faults;
 
     const MS: u64 = NS_PER_MS;
 
     /// Builds a run that kills n2 at `kill_ms`. The workload starts at 1 s, and n2 is elected at 2
     /// s.
-    fn run(kill_ms: u64) -> (Plan, History, Past) {
-        let mut plan = serde_json::to_value(plan_of(&["kill"])).expect("JSON");
+    fn sample_run(kill_ms: u64) -> (Plan, History, RecordedEvents) {
+        let mut plan = serde_json::to_value(plan_with_faults(&["kill"])).expect("JSON");
         plan["system"] = json!({"raft": {}});
         plan["schedule"] = json!([{
             "id": 0, "at_ms": kill_ms - 1_000, "for_ms": 500, "struck": {"nodes": ["n2"]},
@@ -206,55 +220,66 @@ mod tests {
         ];
         let text: Vec<String> = lines.iter().map(ToString::to_string).collect();
         let history = History::read(text.join("\n").as_bytes()).expect("a history");
-        let n2 = [(2_000, Seen::Leads), (3_900, Seen::Appends), (4_900, Seen::Appends)];
+        let n2 = [
+            (2_000, ObservedNodeEvent::Leads),
+            (3_900, ObservedNodeEvent::Appends),
+            (4_900, ObservedNodeEvent::Appends),
+        ];
         let n2 = n2.map(|(ms, seen)| (ms * MS, seen)).to_vec();
-        let n1 = vec![(1_500 * MS, Seen::Leads), (4_500 * MS, Seen::Appends)];
+        let n1 =
+            vec![(1_500 * MS, ObservedNodeEvent::Leads), (4_500 * MS, ObservedNodeEvent::Appends)];
         let past = LiteMap::from_iter([("n1".to_owned(), n1), ("n2".to_owned(), n2)]);
         (plan, history, past)
     }
 
-    fn bound(kill_ms: u64, tail: Tail) -> Value {
-        let (plan, history, past) = run(kill_ms);
-        let plan = plan.triggered(&history, &past, tail).expect("it can wait");
+    fn triggered_kill(kill_ms: u64, trigger: AppendTrigger) -> Value {
+        let (plan, history, past) = sample_run(kill_ms);
+        let plan = plan.with_event_triggers(&history, &past, trigger).expect("it can wait");
         serde_json::to_value(&plan.schedule[0]).expect("JSON")
     }
 
     #[test]
     fn a_fault_waits_for_the_last_event_and_hits_the_same_role() {
-        let kill = bound(4_000, Tail::AsBefore);
+        let kill = triggered_kill(4_000, AppendTrigger::AsRecorded);
         assert_eq!(kill["fault"], json!({"kill": {"target": "leader"}}), "{kill}");
         assert_eq!(kill["when"], json!({"append": {"nth": 1, "on": "leader"}}));
         assert_eq!((&kill["at_ms"], &kill["struck"]), (&json!(2_901), &Value::Null));
     }
 
     #[test]
-    fn whether_a_follower_had_the_last_entry_is_made_again() {
-        let kill = bound(4_600, Tail::AsBefore);
+    fn the_replay_preserves_whether_a_follower_had_the_last_entry() {
+        let kill = triggered_kill(4_600, AppendTrigger::AsRecorded);
         assert_eq!(kill["fault"], json!({"kill": {"target": "leader"}}), "{kill}");
         assert_eq!(kill["when"], json!({"append": {"nth": 1, "on": "follower"}}));
-        let kill = bound(4_600, Tail::OfLeader);
+        let kill = triggered_kill(4_600, AppendTrigger::OnLeader);
         assert_eq!(kill["when"], json!({"append": {"nth": 1, "on": "leader"}}));
     }
 
     #[test]
     fn a_leader_that_was_moved_stalls_instead() {
-        let (mut plan, history, past) = run(4_600);
+        let (mut plan, history, past) = sample_run(4_600);
         let transfer = json!({"transfer": {"target": "any"}});
         plan.schedule[0].fault = serde_json::from_value(transfer).expect("a fault");
         plan.requested = vec!["transfer".into()];
-        let moved = plan.triggered(&history, &past, Tail::OfLeader).expect("it has a role");
+        let moved = plan
+            .with_event_triggers(&history, &past, AppendTrigger::OnLeader)
+            .expect("it has a role");
         assert_eq!(moved.schedule[0].fault.kind(), "transfer");
-        let stalled = plan.triggered(&history, &past, Tail::Stalled).expect("it can wait");
+        let stalled = plan
+            .with_event_triggers(&history, &past, AppendTrigger::StallLeader)
+            .expect("it can wait");
         let fault = &stalled.schedule[0];
         assert_eq!((fault.fault.kind(), fault.for_ms), ("pause", STALL_MS));
         assert!(stalled.requested.is_empty(), "nobody asked for a pause");
     }
 
     #[test]
-    fn nodes_that_tell_nothing_are_hit_when_clients_are_as_far() {
-        let (plan, history, _) = run(4_000);
-        let plan = plan.triggered(&history, &Past::new(), Tail::AsBefore).expect("it can wait");
-        assert_eq!(plan.schedule[0].when, Some(When::Operations { completed: 0 }));
+    fn without_node_events_a_fault_waits_for_completed_operations() {
+        let (plan, history, _) = sample_run(4_000);
+        let plan = plan
+            .with_event_triggers(&history, &RecordedEvents::new(), AppendTrigger::AsRecorded)
+            .expect("it can wait");
+        assert_eq!(plan.schedule[0].when, Some(FaultTrigger::Operations { completed: 0 }));
         assert!(plan.schedule[0].struck.is_some(), "nobody knows who led");
     }
 }

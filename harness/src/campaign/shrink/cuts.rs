@@ -29,7 +29,7 @@ const FAULT_MS_MIN: u64 = 200;
 /// One reduction of a plan. Equally promising cuts are tried in this order, so that faults of the
 /// same kind are removed together.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Cut {
+pub(crate) enum PlanCut {
     /// Ends the fault phase at this time.
     Until { at_ms: u64 },
     /// Removes one fault.
@@ -47,31 +47,33 @@ pub(crate) enum Cut {
     /// Removes the scripted operations on all keys except this one.
     OtherKeys(String),
     /// Halves the duration of a fault.
-    Half { id: u64, for_ms: u64 },
+    HalveFault { id: u64, for_ms: u64 },
     /// Removes the idle time before the first fault.
-    Head,
+    LeadIn,
 }
 
-impl fmt::Display for Cut {
+impl fmt::Display for PlanCut {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cut::Until { at_ms } => write!(formatter, "everything after {at_ms} ms"),
-            Cut::Fault { kind, id } => write!(formatter, "{kind} {id}"),
-            Cut::Workload(label) => write!(formatter, "the workload {label}"),
-            Cut::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
-            Cut::Clients(clients) => write!(formatter, "all but {clients} clients"),
-            Cut::KeysAtOnce => formatter.write_str("concurrent use of several keys"),
-            Cut::LastingKeys => formatter.write_str("the long-lived keys"),
-            Cut::OtherKeys(key) => write!(formatter, "all keys but `{key}`"),
-            Cut::Half { id, .. } => write!(formatter, "half of the duration of fault {id}"),
-            Cut::Head => formatter.write_str("the time before the first fault"),
+            PlanCut::Until { at_ms } => write!(formatter, "everything after {at_ms} ms"),
+            PlanCut::Fault { kind, id } => write!(formatter, "{kind} {id}"),
+            PlanCut::Workload(label) => write!(formatter, "the workload {label}"),
+            PlanCut::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
+            PlanCut::Clients(clients) => write!(formatter, "all but {clients} clients"),
+            PlanCut::KeysAtOnce => formatter.write_str("concurrent use of several keys"),
+            PlanCut::LastingKeys => formatter.write_str("the long-lived keys"),
+            PlanCut::OtherKeys(key) => write!(formatter, "all keys but `{key}`"),
+            PlanCut::HalveFault { id, .. } => {
+                write!(formatter, "half of the duration of fault {id}")
+            }
+            PlanCut::LeadIn => formatter.write_str("the time before the first fault"),
         }
     }
 }
 
 /// Information from a failing run that suggests where to cut its plan.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Clue {
+pub(crate) struct ShrinkHint {
     /// End of the witness, in milliseconds since the workload started.
     pub(crate) proved_ms: Option<u64>,
     /// Key on which the violation occurred.
@@ -80,108 +82,116 @@ pub(crate) struct Clue {
 
 /// Returns the cuts that leave a valid plan. Cuts that shorten faults or the lead-in need
 /// `with_lengths`, since they are best tried after most faults have been removed.
-pub(crate) fn cuts(plan: &Plan, clue: &Clue, with_lengths: bool) -> Vec<Cut> {
-    let fault = |injection: &crate::plan::Injection| Cut::Fault {
+pub(crate) fn candidate_cuts(plan: &Plan, hint: &ShrinkHint, with_lengths: bool) -> Vec<PlanCut> {
+    let fault = |injection: &crate::plan::Injection| PlanCut::Fault {
         kind: injection.fault.kind().to_owned(),
         id: injection.id,
     };
-    let mut all: Vec<Cut> = plan.schedule.iter().map(fault).collect();
+    let mut all: Vec<PlanCut> = plan.schedule.iter().map(fault).collect();
     let options = plan.workload.options();
-    all.extend(until(plan, clue));
+    all.extend(truncation_cut(plan, hint));
     if let WorkloadPlan::Mixed(mixed) = &plan.workload {
-        all.extend(mixed.labels().map(Cut::Workload));
+        all.extend(mixed.labels().map(PlanCut::Workload));
     }
-    all.extend(fewer_nodes(plan));
+    all.extend(node_count_cut(plan));
     all.extend(
         (options.clients > CLIENTS_MIN)
-            .then(|| Cut::Clients((options.clients / 2).max(CLIENTS_MIN))),
+            .then(|| PlanCut::Clients((options.clients / 2).max(CLIENTS_MIN))),
     );
-    all.extend((options.keys_at_once > 1).then_some(Cut::KeysAtOnce));
-    all.extend((plan.lasting_keys > 0).then_some(Cut::LastingKeys));
-    all.extend(clue.key.iter().filter(|key| has_others(plan, key)).cloned().map(Cut::OtherKeys));
+    all.extend((options.keys_at_once > 1).then_some(PlanCut::KeysAtOnce));
+    all.extend((plan.lasting_keys > 0).then_some(PlanCut::LastingKeys));
+    all.extend(
+        hint.key
+            .iter()
+            .filter(|key| scripts_key_and_others(plan, key))
+            .cloned()
+            .map(PlanCut::OtherKeys),
+    );
     if with_lengths {
         let long = plan.schedule.iter().filter(|it| it.for_ms / 2 >= FAULT_MS_MIN);
-        all.extend(long.map(|it| Cut::Half { id: it.id, for_ms: it.for_ms }));
+        all.extend(long.map(|it| PlanCut::HalveFault { id: it.id, for_ms: it.for_ms }));
         let first_ms = plan.schedule.iter().map(|it| it.at_ms).min();
         let quiet_ms = first_ms.map_or(0, |at_ms| at_ms - plan.timing.warm_up_ms);
-        all.extend((quiet_ms >= TAIL_MS_MIN && plan.script.is_empty()).then_some(Cut::Head));
+        all.extend((quiet_ms >= TAIL_MS_MIN && plan.script.is_empty()).then_some(PlanCut::LeadIn));
     }
-    all.retain(|cut| without(plan, cut).is_some());
+    all.retain(|cut| apply_cut(plan, cut).is_some());
     all
 }
 
 /// Returns a cut that ends the fault phase after the witness or the last fault, whichever is
 /// earlier.
-fn until(plan: &Plan, clue: &Clue) -> Option<Cut> {
+fn truncation_cut(plan: &Plan, hint: &ShrinkHint) -> Option<PlanCut> {
     let end_ms = plan.timing.warm_up_ms + plan.timing.storm_ms;
     let last_ms = plan.schedule.iter().map(|it| it.at_ms + it.for_ms).max();
-    let proved = clue.proved_ms.map(|at_ms| at_ms + MARGIN_MS);
+    let proved = hint.proved_ms.map(|at_ms| at_ms + MARGIN_MS);
     let at_ms = [proved, last_ms].into_iter().flatten().min()?;
     let at_ms = at_ms.max(plan.timing.warm_up_ms + TAIL_MS_MIN);
-    (at_ms + TAIL_MS_MIN <= end_ms).then_some(Cut::Until { at_ms })
+    (at_ms + TAIL_MS_MIN <= end_ms).then_some(PlanCut::Until { at_ms })
 }
 
-fn fewer_nodes(plan: &Plan) -> Option<Cut> {
+fn node_count_cut(plan: &Plan) -> Option<PlanCut> {
     let nodes = plan.system.nodes();
     // A topology assigns each node a location, such as a rack, so its node count is fixed.
     let is_free = plan.topology.is_none() && plan.spares == 0;
-    (is_free && nodes > NODES_MIN).then(|| Cut::Nodes((nodes - 2).max(NODES_MIN)))
+    (is_free && nodes > NODES_MIN).then(|| PlanCut::Nodes((nodes - 2).max(NODES_MIN)))
 }
 
-fn has_others(plan: &Plan, key: &str) -> bool {
-    let is_it = |it: &crate::plan::Scripted| it.key == key;
+fn scripts_key_and_others(plan: &Plan, key: &str) -> bool {
+    let is_it = |it: &crate::plan::ScriptedOperation| it.key == key;
     plan.script.iter().any(is_it) && !plan.script.iter().all(is_it)
 }
 
 /// Applies `cuts` in order, skipping invalid ones. Returns the smaller plan and the cuts applied.
-pub(crate) fn without_all(plan: &Plan, cuts: &[Cut]) -> (Plan, Vec<Cut>) {
-    let mut done = Vec::new();
+pub(crate) fn apply_cuts(plan: &Plan, cuts: &[PlanCut]) -> (Plan, Vec<PlanCut>) {
+    let mut applied = Vec::new();
     let mut smaller = plan.clone();
     for cut in cuts {
-        if let Some(next) = without(&smaller, cut) {
+        if let Some(next) = apply_cut(&smaller, cut) {
             smaller = next;
-            done.push(cut.clone());
+            applied.push(cut.clone());
         }
     }
-    (smaller, done)
+    (smaller, applied)
 }
 
 /// Applies one cut, or returns `None` if the result is not a valid plan.
-fn without(plan: &Plan, cut: &Cut) -> Option<Plan> {
+fn apply_cut(plan: &Plan, cut: &PlanCut) -> Option<Plan> {
     let mut plan = plan.clone();
     match cut {
-        Cut::Until { at_ms } => end_at(&mut plan, *at_ms),
-        Cut::Fault { id, .. } => plan.schedule.retain(|injection| injection.id != *id),
-        Cut::Workload(label) => {
+        PlanCut::Until { at_ms } => truncate_fault_phase(&mut plan, *at_ms),
+        PlanCut::Fault { id, .. } => plan.schedule.retain(|injection| injection.id != *id),
+        PlanCut::Workload(label) => {
             let WorkloadPlan::Mixed(mixed) = &plan.workload else { return None };
-            plan.workload = mixed.without(label, plan.seed)?;
+            plan.workload = mixed.without_part(label, plan.seed)?;
         }
-        Cut::Nodes(nodes) => keep_nodes(&mut plan, *nodes)?,
-        Cut::Clients(clients) => {
+        PlanCut::Nodes(nodes) => truncate_nodes(&mut plan, *nodes)?,
+        PlanCut::Clients(clients) => {
             plan.script.retain(|scripted| scripted.client < *clients);
-            change(&mut plan, |options| {
+            update_workload_options(&mut plan, |options| {
                 options.clients = *clients;
                 options.clients_per_key = options.clients_per_key.min(*clients);
             });
         }
-        Cut::KeysAtOnce => change(&mut plan, |options| options.keys_at_once = 1),
-        Cut::LastingKeys => plan.lasting_keys = 0,
-        Cut::OtherKeys(key) => plan.script.retain(|scripted| scripted.key == *key),
-        Cut::Half { id, .. } => {
+        PlanCut::KeysAtOnce => {
+            update_workload_options(&mut plan, |options| options.keys_at_once = 1)
+        }
+        PlanCut::LastingKeys => plan.lasting_keys = 0,
+        PlanCut::OtherKeys(key) => plan.script.retain(|scripted| scripted.key == *key),
+        PlanCut::HalveFault { id, .. } => {
             plan.schedule.iter_mut().find(|it| it.id == *id)?.for_ms /= 2;
         }
-        Cut::Head => begin_at_first(&mut plan)?,
+        PlanCut::LeadIn => remove_lead_in(&mut plan)?,
     }
     let is_left = |kind: &String| plan.schedule.iter().any(|it| it.fault.kind() == kind);
     plan.requested = plan.requested.iter().filter(|kind| is_left(kind)).cloned().collect();
     plan.validate().is_ok().then_some(plan)
 }
 
-fn change(plan: &mut Plan, change: impl FnOnce(&mut Options)) {
+fn update_workload_options(plan: &mut Plan, change: impl FnOnce(&mut Options)) {
     change(plan.workload.options_mut());
 }
 
-fn end_at(plan: &mut Plan, end_ms: u64) {
+fn truncate_fault_phase(plan: &mut Plan, end_ms: u64) {
     plan.schedule.retain(|injection| injection.at_ms < end_ms);
     for injection in &mut plan.schedule {
         injection.for_ms = injection.for_ms.min(end_ms - injection.at_ms);
@@ -191,7 +201,7 @@ fn end_at(plan: &mut Plan, end_ms: u64) {
 }
 
 /// Shifts the faults to the start of the fault phase, and shortens the phase by the same amount.
-fn begin_at_first(plan: &mut Plan) -> Option<()> {
+fn remove_lead_in(plan: &mut Plan) -> Option<()> {
     let first_ms = plan.schedule.iter().map(|injection| injection.at_ms).min()?;
     let quiet_ms = first_ms - plan.timing.warm_up_ms;
     plan.schedule.iter_mut().for_each(|injection| injection.at_ms -= quiet_ms);
@@ -200,7 +210,7 @@ fn begin_at_first(plan: &mut Plan) -> Option<()> {
 }
 
 /// Removes the highest-numbered nodes. A fault that targeted one picks a new target by role.
-fn keep_nodes(plan: &mut Plan, nodes: u32) -> Option<()> {
+fn truncate_nodes(plan: &mut Plan, nodes: u32) -> Option<()> {
     match &mut plan.system {
         SystemPlan::Quorum(settings) => settings.nodes = nodes,
         SystemPlan::Raft(settings) => settings.nodes = nodes,
@@ -209,21 +219,21 @@ fn keep_nodes(plan: &mut Plan, nodes: u32) -> Option<()> {
     }
     let names = node_names(nodes);
     for injection in &mut plan.schedule {
-        let is_there = |struck: &squall_nemeses::Struck| {
-            struck.key.is_none() && struck.nodes.iter().all(|node| names.contains(node))
+        let is_there = |targets: &squall_nemeses::RecordedTargets| {
+            targets.key.is_none() && targets.nodes.iter().all(|node| names.contains(node))
         };
         if !injection.struck.as_ref().is_none_or(is_there) {
             injection.struck = None;
         }
-        let mut fault = codec::value(&injection.fault);
-        forget_nodes(&mut fault, &names);
+        let mut fault = codec::to_value(&injection.fault);
+        prune_node_lists(&mut fault, &names);
         injection.fault = codec::from_value(&fault).ok()?;
     }
     Some(())
 }
 
 /// Removes nodes that are not in `names` from every node list in the JSON of a fault.
-fn forget_nodes(value: &mut Value, names: &[String]) {
+fn prune_node_lists(value: &mut Value, names: &[String]) {
     let is_gone = |it: &Value| {
         let number = it.as_str().and_then(|name| name.strip_prefix('n'));
         number.is_some_and(|number| number.parse::<u32>().is_ok())
@@ -232,9 +242,9 @@ fn forget_nodes(value: &mut Value, names: &[String]) {
     match value {
         Value::Array(all) => {
             all.retain(|it| !is_gone(it));
-            all.iter_mut().for_each(|it| forget_nodes(it, names));
+            all.iter_mut().for_each(|it| prune_node_lists(it, names));
         }
-        Value::Object(fields) => fields.values_mut().for_each(|it| forget_nodes(it, names)),
+        Value::Object(fields) => fields.values_mut().for_each(|it| prune_node_lists(it, names)),
         _ => {}
     }
 }
@@ -242,15 +252,17 @@ fn forget_nodes(value: &mut Value, names: &[String]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::plan::of_words;
+    use crate::options::plan::plan_from_args;
 
     #[test]
-    fn of_several_workloads_each_can_be_left_out_until_one_is_left() {
-        let plan = of_words(&["raft".into(), "--seed=1".into()]).expect("a plan");
-        let is_other = |cut: &Cut| matches!(cut, Cut::Workload(label) if label != "bank");
-        let others: Vec<Cut> =
-            cuts(&plan, &Clue::default(), false).into_iter().filter(is_other).collect();
-        let (smaller, done) = without_all(&plan, &others);
+    fn workloads_can_be_removed_until_one_remains() {
+        let plan = plan_from_args(&["raft".into(), "--seed=1".into()]).expect("a plan");
+        let is_other = |cut: &PlanCut| matches!(cut, PlanCut::Workload(label) if label != "bank");
+        let others: Vec<PlanCut> = candidate_cuts(&plan, &ShrinkHint::default(), false)
+            .into_iter()
+            .filter(is_other)
+            .collect();
+        let (smaller, done) = apply_cuts(&plan, &others);
         assert_eq!((smaller.workload.name(), done), ("bank", others));
         assert_eq!(Plan::from_json(&smaller.to_json()), Ok(smaller));
     }

@@ -6,7 +6,7 @@
 //! interruption loses no progress.
 
 mod cuts;
-mod play;
+mod execute;
 pub(crate) mod report;
 mod search;
 mod store;
@@ -15,34 +15,36 @@ mod tests;
 
 use anyhow::Result;
 
-pub(crate) use self::cuts::{Clue, Cut};
-use self::cuts::{cuts, without_all};
-pub(crate) use self::play::{Options, Shrunk, play};
-use self::search::Search;
-pub(crate) use self::store::{EXAMPLE, OTHERS, PLAN, Rate, read, wanted_in};
+pub(crate) use self::cuts::{PlanCut, ShrinkHint};
+use self::cuts::{apply_cuts, candidate_cuts};
+pub(crate) use self::execute::{Options, ShrinkResult, shrink_run};
+use self::search::ShrinkSearch;
+pub(crate) use self::store::{
+    EXAMPLE, OTHERS, PLAN, ReproductionRate, read_progress, saved_target_group,
+};
 
 use crate::plan::Plan;
 
 /// Tests whether a candidate plan still reproduces the violation.
-pub(crate) trait Oracle {
+pub(crate) trait ShrinkOracle {
     /// Runs `plan` one or more times. Returns `None` if the budget allows no further run.
     ///
     /// # Errors
     /// Fails if runs cannot be started.
-    fn ask(&mut self, plan: &Plan) -> Result<Option<Answer>>;
+    fn test_plan(&mut self, plan: &Plan) -> Result<Option<CandidateResult>>;
 
     /// Saves a smaller plan that reproduced the violation.
     ///
     /// # Errors
     /// Fails if the plan cannot be written.
-    fn keep(&mut self, plan: &Plan, left_out: &[Cut]) -> Result<()>;
+    fn save_step(&mut self, plan: &Plan, left_out: &[PlanCut]) -> Result<()>;
 }
 
 /// The result of testing one candidate plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum CandidateResult {
     /// The violation reproduced, with a hint about what to cut next.
-    Hit(Clue),
+    Hit(ShrinkHint),
     /// The violation did not reproduce in this many runs.
     Miss(u32),
 }
@@ -52,37 +54,37 @@ pub(crate) enum Answer {
 ///
 /// # Errors
 /// Propagates the oracle's errors.
-pub(crate) fn shrink(
+pub(crate) fn shrink_plan(
     mut plan: Plan,
-    mut clue: Clue,
+    mut hint: ShrinkHint,
     (hits, runs): (u32, u32),
-    oracle: &mut impl Oracle,
+    oracle: &mut impl ShrinkOracle,
 ) -> Result<(bool, Plan)> {
-    let mut search = Search::new(hits, runs);
+    let mut search = ShrinkSearch::new(hits, runs);
     for with_lengths in [false, true] {
-        search.offer(cuts(&plan, &clue, with_lengths));
-        while let Some(wanted) = search.next() {
-            let (smaller, left_out) = without_all(&plan, &wanted);
-            match oracle.ask(&smaller)? {
+        search.set_parts(candidate_cuts(&plan, &hint, with_lengths));
+        while let Some(wanted) = search.next_removal() {
+            let (smaller, removed) = apply_cuts(&plan, &wanted);
+            match oracle.test_plan(&smaller)? {
                 None => return Ok((false, plan)),
-                Some(Answer::Miss(runs)) => {
-                    (0..runs).for_each(|_| search.take(&left_out, false));
+                Some(CandidateResult::Miss(runs)) => {
+                    (0..runs).for_each(|_| search.record_result(&removed, false));
                 }
-                Some(Answer::Hit(next)) => {
-                    search.take(&left_out, true);
+                Some(CandidateResult::Hit(next)) => {
+                    search.record_result(&removed, true);
                     // Update the hint only here, or every hit would offer a slightly different end
                     // time.
-                    if left_out.iter().any(|cut| matches!(cut, Cut::Until { .. })) {
-                        clue = next;
+                    if removed.iter().any(|cut| matches!(cut, PlanCut::Until { .. })) {
+                        hint = next;
                     }
-                    oracle.keep(&smaller, &left_out)?;
+                    oracle.save_step(&smaller, &removed)?;
                     plan = smaller;
-                    search.offer(cuts(&plan, &clue, with_lengths));
+                    search.set_parts(candidate_cuts(&plan, &hint, with_lengths));
                     // Measure the reproduction rate again, which saves many runs if it has risen.
-                    match oracle.ask(&plan)? {
+                    match oracle.test_plan(&plan)? {
                         None => return Ok((false, plan)),
-                        Some(Answer::Miss(runs)) => search.take_whole(0, runs),
-                        Some(Answer::Hit(_)) => search.take_whole(1, 0),
+                        Some(CandidateResult::Miss(runs)) => search.record_baseline(0, runs),
+                        Some(CandidateResult::Hit(_)) => search.record_baseline(1, 0),
                     }
                 }
             }

@@ -3,40 +3,40 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::campaign::shrink::Shrunk;
+use crate::campaign::shrink::ShrinkResult;
 use crate::plan::{Injection, Plan};
-use crate::report::words::{plural, shown};
+use crate::report::formatting::{escape_text, plural};
 
 /// Renders the minimised plan, its reproduction rate and the locations of the result files.
-pub(crate) fn text(shrunk: &Shrunk, folder: &Path) -> String {
-    let Shrunk { plan, state, .. } = shrunk;
+pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
+    let ShrinkResult { plan, state, .. } = outcome;
     let mut text = String::new();
     let mut lines = Vec::new();
     if state.before.hits == 0 {
         text.push_str("UNKNOWN  the violation did not reproduce\n");
-        lines.push(format!("reproduced in {}", state.before.text()));
+        lines.push(format!("reproduced in {}", state.before.describe()));
     } else {
-        let _ = writeln!(text, "INVALID  minimized to {}", size(plan));
-        lines.extend(result(shrunk));
+        let _ = writeln!(text, "INVALID  minimized to {}", describe_size(plan));
+        lines.extend(result_lines(outcome));
     }
     for (group, other) in &state.others {
-        let at = other.folder.as_ref().map(|name| format!(", {}", folder.join(name).display()));
+        let at = other.folder.as_ref().map(|name| format!(", {}", dir.join(name).display()));
         let seen = plural(other.seen.into(), "run");
         lines.push(format!(
             "also found a different violation: {group}: {seen}{}",
             at.unwrap_or_default()
         ));
     }
-    let minutes = shrunk.took.as_secs().div_ceil(60);
+    let minutes = outcome.elapsed.as_secs().div_ceil(60);
     lines.push(format!("{} in {minutes} min", plural(state.runs.into(), "run")));
     for line in lines {
-        let _ = writeln!(text, "  {}", shown(&line));
+        let _ = writeln!(text, "  {}", escape_text(&line));
     }
     text
 }
 
 /// Describes the size of a plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.
-pub(crate) fn size(plan: &Plan) -> String {
+pub(crate) fn describe_size(plan: &Plan) -> String {
     let faults = plural(plan.schedule.len() as u64, "fault");
     let nodes = plural(plan.system.nodes().into(), "node");
     let clients = plural(plan.workload.clients().into(), "client");
@@ -45,35 +45,35 @@ pub(crate) fn size(plan: &Plan) -> String {
 }
 
 /// Returns the lines that give the minimised plan, its rate and the command that runs it.
-fn result(shrunk: &Shrunk) -> Vec<String> {
-    let Shrunk { plan, state, .. } = shrunk;
+fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
+    let ShrinkResult { plan, state, .. } = outcome;
     let mut lines = vec![state.wanted.clone()];
-    lines.extend(plan.schedule.iter().map(fault));
+    lines.extend(plan.schedule.iter().map(describe_fault));
     lines.push(match state.after.runs {
         0 => "the reproduction rate was not measured".into(),
-        _ => format!("reproduced in {}", state.after.text()),
+        _ => format!("reproduced in {}", state.after.describe()),
     });
     if !state.finished {
         lines.push(
             "a smaller plan may exist; run the same command again to continue shrinking".into(),
         );
     }
-    let words = shrunk.words.iter().map(|word| format!(" {}", word.display()));
-    let words: String = words.collect();
-    let file = shrunk.file.display();
-    lines.push(match shrunk.simulated {
+    let args = outcome.run_args.iter().map(|arg| format!(" {}", arg.display()));
+    let args: String = args.collect();
+    let file = outcome.file.display();
+    lines.push(match outcome.simulated {
         true => format!("run the minimized plan: `squall sim {file} --runs 100`"),
-        false => format!("run the minimized plan: `squall run --plan {file}{words}`"),
+        false => format!("run the minimized plan: `squall run --plan {file}{args}`"),
     });
-    let example = shrunk.example.iter();
+    let example = outcome.example.iter();
     lines.extend(example.map(|run| format!("example of a failed run: {}", run.root().display())));
     lines
 }
 
 /// Describes a scheduled fault, such as `kill n2 at 1.5 s for 0.3 s`.
-pub(crate) fn fault(injection: &Injection) -> String {
-    let Injection { at_ms, for_ms, when, fault, struck, .. } = injection;
-    let nodes = struck.as_ref().map(|struck| struck.nodes.join(", ")).unwrap_or_default();
+pub(crate) fn describe_fault(injection: &Injection) -> String {
+    let Injection { at_ms, for_ms, when, fault, struck: targets, .. } = injection;
+    let nodes = targets.as_ref().map(|targets| targets.nodes.join(", ")).unwrap_or_default();
     let on = if nodes.is_empty() { String::new() } else { format!(" {nodes}") };
     let when = when.as_ref().map(|when| format!(", after {when}")).unwrap_or_default();
     let seconds = |ms: u64| ms as f64 / 1_000.0;

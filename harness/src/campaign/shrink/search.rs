@@ -14,114 +14,117 @@ use std::collections::BTreeMap;
 use squall_checker::sorting::LightSort as _;
 
 /// Probability above which a part counts as needed.
-const SURE: f64 = 0.97;
+const NEEDED_THRESHOLD: f64 = 0.97;
 
 /// Weight that the old rate estimate keeps after parts are removed: this many runs, or more if
 /// `PRIOR_HITS` hits take more. Removing parts changes the rate, usually upwards.
-const MEMORY_RUNS: f64 = 10.0;
-const MEMORY_HITS: f64 = 3.0;
+const PRIOR_RUNS: f64 = 10.0;
+const PRIOR_HITS: f64 = 3.0;
 
 /// The state of a Bayesian search for the parts that a failure needs.
 #[derive(Debug, Clone)]
-pub(crate) struct Search<Part> {
+pub(crate) struct ShrinkSearch<Part> {
     /// Probability that each remaining part is needed.
     needed: BTreeMap<Part, f64>,
     /// Sets of parts whose removal led to a miss since the last hit.
     misses: Vec<Vec<Part>>,
     /// Estimated numbers of hits and misses among runs that had all the needed parts.
     hits: f64,
-    blanks: f64,
+    chance_misses: f64,
 }
 
-impl<Part: Ord + Clone> Search<Part> {
+impl<Part: Ord + Clone> ShrinkSearch<Part> {
     /// Starts a search for a failure that reproduced `hits` times in `runs` with all parts present.
-    pub(crate) fn new(hits: u32, runs: u32) -> Search<Part> {
+    pub(crate) fn new(hits: u32, runs: u32) -> ShrinkSearch<Part> {
         let (hits, runs) = (f64::from(hits), f64::from(runs));
-        Search {
+        ShrinkSearch {
             needed: BTreeMap::new(),
             misses: Vec::new(),
             hits: hits + 0.5,
-            blanks: runs - hits + 1.0,
+            chance_misses: runs - hits + 1.0,
         }
     }
 
     /// Replaces the set of removable parts. Parts that were already known keep their probabilities.
-    pub(crate) fn offer(&mut self, parts: impl IntoIterator<Item = Part>) {
+    pub(crate) fn set_parts(&mut self, parts: impl IntoIterator<Item = Part>) {
         let parts: Vec<Part> = parts.into_iter().collect();
         // On average, a failure needs three parts.
-        let usual = (3.0 / parts.len() as f64).min(0.5);
+        let prior = (3.0 / parts.len() as f64).min(0.5);
         let known = std::mem::take(&mut self.needed);
         let needed = |part: Part| {
             let before = known.get(&part).copied();
-            (part, before.unwrap_or(usual))
+            (part, before.unwrap_or(prior))
         };
         self.needed = parts.into_iter().map(needed).collect();
     }
 
     /// Returns the parts to remove next, or `None` if all remaining parts are needed.
-    pub(crate) fn next(&self) -> Option<Vec<Part>> {
-        let open = self.needed.iter().filter(|(_, needed)| **needed < SURE);
-        let mut open: Vec<(&Part, f64)> = open.map(|(part, needed)| (part, *needed)).collect();
+    pub(crate) fn next_removal(&self) -> Option<Vec<Part>> {
+        let undecided = self.needed.iter().filter(|(_, needed)| **needed < NEEDED_THRESHOLD);
+        let mut undecided: Vec<(&Part, f64)> =
+            undecided.map(|(part, needed)| (part, *needed)).collect();
         // The sort is stable, so that parts of the same kind are removed together.
-        open.light_sort_by(|(_, one), (_, other)| one.total_cmp(other));
+        undecided.light_sort_by(|(_, one), (_, other)| one.total_cmp(other));
         let (mut best, mut best_gain, mut chance) = (0, 0.0, 1.0);
-        for (place, (_, needed)) in open.iter().enumerate() {
+        for (index, (_, needed)) in undecided.iter().enumerate() {
             chance *= 1.0 - needed;
-            let gain = (place + 1) as f64 * chance;
+            let gain = (index + 1) as f64 * chance;
             if gain > best_gain {
-                (best, best_gain) = (place + 1, gain);
+                (best, best_gain) = (index + 1, gain);
             }
         }
-        (best > 0).then(|| open[..best].iter().map(|(part, _)| (*part).clone()).collect())
+        (best > 0).then(|| undecided[..best].iter().map(|(part, _)| (*part).clone()).collect())
     }
 
     /// Updates the probabilities with the result of a run that lacked the `removed` parts.
-    pub(crate) fn take(&mut self, left_out: &[Part], is_hit: bool) {
-        let (rate, blanks) = self.explain();
+    pub(crate) fn record_result(&mut self, removed: &[Part], is_hit: bool) {
+        let (rate, chance_misses) = self.estimate_rate();
         if is_hit {
-            self.blanks = blanks;
+            self.chance_misses = chance_misses;
             self.hits += 1.0;
-            let weight = self.hits + self.blanks;
+            let weight = self.hits + self.chance_misses;
             // Ten runs are too few to estimate the rate of a rare failure.
-            let memory = MEMORY_RUNS.max(weight * MEMORY_HITS / self.hits);
+            let memory = PRIOR_RUNS.max(weight * PRIOR_HITS / self.hits);
             if weight > memory {
                 self.hits *= memory / weight;
-                self.blanks *= memory / weight;
+                self.chance_misses *= memory / weight;
             }
             self.misses.clear();
-            self.needed.retain(|part, _| !left_out.contains(part));
+            self.needed.retain(|part, _| !removed.contains(part));
             return;
         }
-        let missed_although_possible = 1.0 - rate * self.chance(left_out);
-        for part in left_out {
+        let missed_although_possible = 1.0 - rate * self.probability_none_needed(removed);
+        for part in removed {
             if let Some(needed) = self.needed.get_mut(part) {
                 *needed = (*needed / missed_although_possible).min(1.0);
             }
         }
-        self.misses.push(left_out.to_vec());
+        self.misses.push(removed.to_vec());
     }
 
     /// Updates the rate estimate with runs that had all remaining parts.
-    pub(crate) fn take_whole(&mut self, hits: u32, misses: u32) {
+    pub(crate) fn record_baseline(&mut self, hits: u32, misses: u32) {
         self.hits += f64::from(hits);
-        self.blanks += f64::from(misses);
+        self.chance_misses += f64::from(misses);
     }
 
     /// Estimates the failure rate of a run that has all needed parts, and the number of misses due
     /// to chance. Each depends on the other, so this iterates to a fixed point.
-    fn explain(&self) -> (f64, f64) {
-        let chances: Vec<f64> = self.misses.iter().map(|missed| self.chance(missed)).collect();
-        let (mut rate, mut blanks) = (self.hits / (self.hits + self.blanks), self.blanks);
+    fn estimate_rate(&self) -> (f64, f64) {
+        let chances: Vec<f64> =
+            self.misses.iter().map(|missed| self.probability_none_needed(missed)).collect();
+        let (mut rate, mut chance_misses) =
+            (self.hits / (self.hits + self.chance_misses), self.chance_misses);
         for _ in 0..20 {
             let by_chance = |chance: &f64| chance * (1.0 - rate) / (1.0 - rate * chance);
-            blanks = self.blanks + chances.iter().map(by_chance).sum::<f64>();
-            rate = self.hits / (self.hits + blanks);
+            chance_misses = self.chance_misses + chances.iter().map(by_chance).sum::<f64>();
+            rate = self.hits / (self.hits + chance_misses);
         }
-        (rate, blanks)
+        (rate, chance_misses)
     }
 
     /// Returns the probability that none of `parts` is needed.
-    fn chance(&self, parts: &[Part]) -> f64 {
+    fn probability_none_needed(&self, parts: &[Part]) -> f64 {
         parts.iter().filter_map(|part| self.needed.get(part)).map(|needed| 1.0 - needed).product()
     }
 }
@@ -138,8 +141,13 @@ mod tests {
 
     /// Simulates a search among `n_parts` parts, `essential` of which a failure with this `rate`
     /// needs. Returns the number of runs and the number of unnecessary parts that remain.
-    fn search(rng: &mut impl Rng, all: u32, essential: usize, rate: f64) -> (u32, usize) {
-        let mut parts: Vec<u32> = (0..all).collect();
+    fn simulate_search(
+        rng: &mut impl Rng,
+        n_parts: u32,
+        essential: usize,
+        rate: f64,
+    ) -> (u32, usize) {
+        let mut parts: Vec<u32> = (0..n_parts).collect();
         parts.shuffle(rng);
         let essential: BTreeSet<u32> = parts[..essential].iter().copied().collect();
         let (mut runs, mut hits) = (0, 0);
@@ -147,19 +155,19 @@ mod tests {
             runs += 1;
             hits += u32::from(rng.random_bool(rate));
         }
-        let mut search = Search::new(hits, runs);
-        let mut left: BTreeSet<u32> = (0..all).collect();
-        search.offer(left.iter().copied());
-        while let Some(left_out) = search.next() {
+        let mut search = ShrinkSearch::new(hits, runs);
+        let mut left: BTreeSet<u32> = (0..n_parts).collect();
+        search.set_parts(left.iter().copied());
+        while let Some(removed) = search.next_removal() {
             runs += 1;
-            let can_fail = left_out.iter().all(|part| !essential.contains(part));
+            let can_fail = removed.iter().all(|part| !essential.contains(part));
             let is_hit = can_fail && rng.random_bool(rate);
-            search.take(&left_out, is_hit);
+            search.record_result(&removed, is_hit);
             if is_hit {
-                left.retain(|part| !left_out.contains(part));
+                left.retain(|part| !removed.contains(part));
                 runs += 1;
                 let again = u32::from(rng.random_bool(rate));
-                search.take_whole(again, 1 - again);
+                search.record_baseline(again, 1 - again);
             }
         }
         assert!(essential.is_subset(&left), "it lost what the failure needs");
@@ -177,7 +185,7 @@ mod tests {
             (20, 2, 0.02, 1_500),
         ] {
             let found: Vec<(u32, usize)> =
-                (0..60).map(|_| search(&mut rng, all, essential, rate)).collect();
+                (0..60).map(|_| simulate_search(&mut rng, all, essential, rate)).collect();
             let mut runs: Vec<u32> = found.iter().map(|(runs, _)| *runs).collect();
             runs.sort_unstable();
             let minimal = found.iter().filter(|(_, surplus)| *surplus == 0).count();
@@ -188,15 +196,15 @@ mod tests {
 
     #[test]
     fn parts_that_come_later_do_not_change_what_is_known() {
-        let mut search = Search::new(1, 1);
-        search.offer(["kill", "pause"]);
+        let mut search = ShrinkSearch::new(1, 1);
+        search.set_parts(["kill", "pause"]);
         for _ in 0..9 {
-            search.take(&["kill"], false);
+            search.record_result(&["kill"], false);
         }
-        search.take(&["pause"], true);
-        search.offer(["kill", "clients"]);
-        assert_eq!(search.next(), Some(vec!["clients"]));
-        search.take(&["clients"], true);
-        assert_eq!(search.next(), None, "only what is needed is left");
+        search.record_result(&["pause"], true);
+        search.set_parts(["kill", "clients"]);
+        assert_eq!(search.next_removal(), Some(vec!["clients"]));
+        search.record_result(&["clients"], true);
+        assert_eq!(search.next_removal(), None, "only what is needed is left");
     }
 }

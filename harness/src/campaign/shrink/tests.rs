@@ -5,54 +5,59 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::options::plan::of_words;
+use crate::options::plan::plan_from_args;
 
 /// A mock store that fails in 20 % of the runs that include all of `required_faults`.
-struct Store {
-    needs: Vec<u64>,
+struct FlakyStore {
+    required_faults: Vec<u64>,
     rng: ChaCha8Rng,
     runs: u32,
     kept: Vec<Plan>,
 }
 
-impl Store {
+impl FlakyStore {
     fn can_fail(&self, plan: &Plan) -> bool {
         let has = |id: &u64| plan.schedule.iter().any(|it| it.id == *id && it.for_ms >= 300);
-        self.needs.iter().all(has) && plan.timing.storm_ms >= 1_000
+        self.required_faults.iter().all(has) && plan.timing.storm_ms >= 1_000
     }
 }
 
-impl Oracle for Store {
-    fn ask(&mut self, plan: &Plan) -> Result<Option<Answer>> {
+impl ShrinkOracle for FlakyStore {
+    fn test_plan(&mut self, plan: &Plan) -> Result<Option<CandidateResult>> {
         self.runs += 1;
         assert_eq!(plan.validate(), Ok(()));
         let is_hit = self.can_fail(plan) && self.rng.random_bool(0.2);
-        Ok(Some(if is_hit { Answer::Hit(Clue::default()) } else { Answer::Miss(1) }))
+        Ok(Some(if is_hit {
+            CandidateResult::Hit(ShrinkHint::default())
+        } else {
+            CandidateResult::Miss(1)
+        }))
     }
 
-    fn keep(&mut self, plan: &Plan, _left_out: &[Cut]) -> Result<()> {
+    fn save_step(&mut self, plan: &Plan, _left_out: &[PlanCut]) -> Result<()> {
         self.kept.push(plan.clone());
         Ok(())
     }
 }
 
-fn storm(seed: u64) -> Plan {
-    let words = ["raft", "--nodes=5", "--time=30s", "--faults=kill,pause,partition"];
+fn faulty_plan(seed: u64) -> Plan {
+    let args = ["raft", "--nodes=5", "--time=30s", "--faults=kill,pause,partition"];
     let seed = format!("--seed={seed}");
-    let words = words.into_iter().map(str::to_owned).chain([seed]).collect::<Vec<_>>();
-    of_words(&words).expect("a plan")
+    let args = args.into_iter().map(str::to_owned).chain([seed]).collect::<Vec<_>>();
+    plan_from_args(&args).expect("a plan")
 }
 
 #[test]
-fn a_storm_is_cut_down_to_the_faults_that_the_failure_needs() {
+fn a_schedule_is_shrunk_to_the_faults_that_the_failure_needs() {
     let (mut runs, mut minimal) = (Vec::new(), 0);
     for seed in 1..=21 {
-        let plan = storm(seed);
+        let plan = faulty_plan(seed);
         assert!(plan.schedule.len() > 10, "{}", plan.schedule.len());
-        let needs = vec![plan.schedule[2].id, plan.schedule[7].id];
+        let required_faults = vec![plan.schedule[2].id, plan.schedule[7].id];
         let rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut store = Store { needs, rng, runs: 0, kept: Vec::new() };
-        let (finished, small) = shrink(plan, Clue::default(), (2, 10), &mut store).expect("runs");
+        let mut store = FlakyStore { required_faults, rng, runs: 0, kept: Vec::new() };
+        let (finished, small) =
+            shrink_plan(plan, ShrinkHint::default(), (2, 10), &mut store).expect("runs");
         assert!(finished && store.can_fail(&small), "it lost what the failure needs");
         assert_eq!(store.kept.last(), Some(&small), "each step is kept");
         assert_eq!(Plan::from_toml(&small.to_toml()), Ok(small.clone()));
@@ -65,12 +70,13 @@ fn a_storm_is_cut_down_to_the_faults_that_the_failure_needs() {
 }
 
 #[test]
-fn what_comes_after_the_proof_goes_first() {
-    let plan = storm(1);
-    let clue = Clue { proved_ms: Some(9_000), key: None };
-    let (first, at_ms) = (cuts(&plan, &clue, false), 9_500);
-    assert!(first.contains(&Cut::Until { at_ms }), "{first:?}");
-    let (short, done) = without_all(&plan, &[Cut::Until { at_ms }, Cut::Nodes(3), Cut::Clients(5)]);
+fn faults_after_the_violation_are_cut_first() {
+    let plan = faulty_plan(1);
+    let clue = ShrinkHint { proved_ms: Some(9_000), key: None };
+    let (first, at_ms) = (candidate_cuts(&plan, &clue, false), 9_500);
+    assert!(first.contains(&PlanCut::Until { at_ms }), "{first:?}");
+    let (short, done) =
+        apply_cuts(&plan, &[PlanCut::Until { at_ms }, PlanCut::Nodes(3), PlanCut::Clients(5)]);
     assert_eq!(done.len(), 3);
     assert_eq!((short.system.nodes(), short.workload.options().clients), (3, 5));
     assert_eq!(short.timing.warm_up_ms + short.timing.storm_ms, at_ms);

@@ -7,7 +7,7 @@
 //! several run at once. `rounds` allocates the budget, `score` counts the results, and `statistics`
 //! supplies confidence intervals.
 
-mod one_run;
+mod outcome;
 pub(crate) mod report;
 mod rounds;
 mod score;
@@ -24,12 +24,12 @@ use anyhow::{Context, Result};
 use squall_checker::sorting::LightSort as _;
 use squall_node::bugs::{self, Bug};
 
-use self::one_run::{Outcome, Turn, outcome};
-use self::rounds::Standing;
-use self::score::{Card, Score};
-use self::subject::Subject;
-use crate::campaign::zoo::report::Line;
-use crate::campaign::{Done, Order, Pool};
+use self::outcome::{ZooRunOutcome, ZooRunSpec, read_outcome};
+use self::rounds::SubjectProgress;
+use self::score::{SubjectScore, ZooScore};
+use self::subject::ZooSubject;
+use crate::campaign::zoo::report::ZooScoreRow;
+use crate::campaign::{ChildRunSpec, ExitedRun, RunPool};
 use crate::codec;
 use crate::report::stdout;
 
@@ -57,7 +57,7 @@ pub struct Options {
 
 /// The result of a zoo session.
 #[derive(Debug, Clone)]
-pub struct Visit {
+pub struct ZooResult {
     /// The score as a human-readable table.
     pub text: String,
     /// The score as JSON.
@@ -74,13 +74,13 @@ pub struct Visit {
 ///
 /// # Errors
 /// Fails if this build has no planted bugs or runs cannot be started.
-pub fn visit(options: &Options) -> Result<Visit> {
-    visit_with(options, false)
+pub fn run_zoo(options: &Options) -> Result<ZooResult> {
+    run_zoo_with_hints(options, false)
 }
 
 /// Runs the zoo. With `hints`, every other run of a bug uses the faults and clients that the
 /// catalogue recommends.
-pub(crate) fn visit_with(options: &Options, hints: bool) -> Result<Visit> {
+pub(crate) fn run_zoo_with_hints(options: &Options, hints: bool) -> Result<ZooResult> {
     if !bugs::COMPILED {
         return Err(crate::exit::usage(
             "this build of Squall does not include the planted bugs",
@@ -88,147 +88,154 @@ pub(crate) fn visit_with(options: &Options, hints: bool) -> Result<Visit> {
              zoo`",
         ));
     }
-    let subjects: Vec<Subject> = Subject::all()
+    let subjects: Vec<ZooSubject> = ZooSubject::all()
         .into_iter()
         .filter(|subject| match subject {
-            Subject::Bug(bug) => options.bugs.is_empty() || options.bugs.contains(bug),
+            ZooSubject::Bug(bug) => options.bugs.is_empty() || options.bugs.contains(bug),
             _ => true,
         })
         .collect();
-    let mut cards: Vec<Card> = subjects.iter().map(|subject| Card::new(*subject)).collect();
-    let can_be = |(_, subject): &(_, &Subject)| subject.can_be_simulated();
+    let mut cards: Vec<SubjectScore> =
+        subjects.iter().map(|subject| SubjectScore::new(*subject)).collect();
+    let can_be = |(_, subject): &(_, &ZooSubject)| subject.can_be_simulated();
     let simulated = cards.iter_mut().zip(&subjects).filter(can_be);
     for (card, subject) in simulated.filter(|_| options.simulated > 0) {
-        card.simulated = Some(simulated::tally(*subject, options.seed, options.simulated)?);
+        card.simulated =
+            Some(simulated::simulate_subject(*subject, options.seed, options.simulated)?);
     }
-    let mut zoo = Zoo { options, hints, cards, subjects, begun: 0, started: Instant::now() };
-    let interrupted = zoo.play()?;
-    let score = Score::of(options.seed, &zoo.cards);
-    let mut json = codec::pretty(&score);
+    let mut zoo =
+        ZooSession { options, hints, cards, subjects, n_started: 0, started: Instant::now() };
+    let interrupted = zoo.run_all()?;
+    let score = ZooScore::new(options.seed, &zoo.cards);
+    let mut json = codec::to_pretty_json(&score);
     json.push('\n');
-    let text = crate::campaign::zoo::report::text(&score_lines(&score), &summary(&score));
+    let text =
+        crate::campaign::zoo::report::render_table(&score_rows(&score), &summary_lines(&score));
     fs::write(options.folder.join("zoo.json"), &json).context("cannot write zoo.json")?;
     fs::write(options.folder.join("zoo.txt"), &text).context("cannot write zoo.txt")?;
-    Ok(Visit { text, found: score.found, false_alarms: score.false_alarms, interrupted, json })
+    Ok(ZooResult { text, found: score.found, false_alarms: score.false_alarms, interrupted, json })
 }
 
-struct Zoo<'a> {
+struct ZooSession<'a> {
     options: &'a Options,
     hints: bool,
-    subjects: Vec<Subject>,
-    cards: Vec<Card>,
-    begun: u32,
+    subjects: Vec<ZooSubject>,
+    cards: Vec<SubjectScore>,
+    n_started: u32,
     started: Instant,
 }
 
-impl Zoo<'_> {
+impl ZooSession<'_> {
     /// Starts runs until the budget is spent, then waits for them. Returns whether the user
     /// interrupted.
-    fn play(&mut self) -> Result<bool> {
-        let mut pool = Pool::new()?;
+    fn run_all(&mut self) -> Result<bool> {
+        let mut pool = RunPool::new()?;
         loop {
-            while pool.len() < self.options.jobs && self.goes_on() {
-                if !self.begin(&mut pool)? {
+            while pool.len() < self.options.jobs && self.should_continue() {
+                if !self.start_next_run(&mut pool)? {
                     break;
                 }
             }
-            match pool.next()? {
+            match pool.wait_next()? {
                 Some(run) if run.interrupted => {
-                    while pool.next()?.is_some() {}
+                    while pool.wait_next()?.is_some() {}
                     return Ok(true);
                 }
-                Some(run) => self.enter(&run, &outcome(&run.out)),
+                Some(run) => self.record_run(&run, &read_outcome(&run.out)),
                 None => return Ok(false),
             }
         }
     }
 
-    fn goes_on(&self) -> bool {
-        let is_done =
-            |card: &Card| if card.control { card.standing().begun > 0 } else { card.hits > 0 };
+    fn should_continue(&self) -> bool {
+        let is_done = |card: &SubjectScore| {
+            if card.control { card.progress().n_started > 0 } else { card.hits > 0 }
+        };
         let all_found = self.cards.iter().all(is_done);
         self.started.elapsed() < self.options.budget
-            && self.options.runs_max.is_none_or(|most| self.begun < most)
+            && self.options.runs_max.is_none_or(|limit| self.n_started < limit)
             && !(self.options.until_found && all_found)
     }
 
     /// Starts the next run. Returns `false` if no subject needs one.
-    fn begin(&mut self, pool: &mut Pool<Turn>) -> Result<bool> {
-        let standings: Vec<Standing> = self.cards.iter().map(Card::standing).collect();
-        let Some((number, faults)) = rounds::next(&standings, self.hints) else {
+    fn start_next_run(&mut self, pool: &mut RunPool<ZooRunSpec>) -> Result<bool> {
+        let progress: Vec<SubjectProgress> =
+            self.cards.iter().map(SubjectScore::progress).collect();
+        let Some((number, faults)) = rounds::choose_next_run(&progress, self.hints) else {
             return Ok(false);
         };
-        let seed = self.options.seed + u64::from(self.begun);
-        self.begun += 1;
-        self.cards[number].begin();
+        let seed = self.options.seed + u64::from(self.n_started);
+        self.n_started += 1;
+        self.cards[number].record_start();
         let subject = self.subjects[number];
         let out = self.options.folder.join(format!("{}-{seed}", subject.id().replace(' ', "-")));
-        let words = subject.arguments(faults, seed).into_iter().map(Into::into).collect();
-        let turn = Turn { subject: number, faults, seed };
-        pool.start(turn, out, Order { words, ..Order::default() })?;
+        let args = subject.run_args(faults, seed).into_iter().map(Into::into).collect();
+        let turn = ZooRunSpec { subject: number, faults, seed };
+        pool.start(turn, out, ChildRunSpec { args, ..ChildRunSpec::default() })?;
         Ok(true)
     }
 
-    fn enter(&mut self, run: &Done<Turn>, outcome: &Outcome) {
-        let card = &mut self.cards[run.what.subject];
-        let was_shown = card.standing().shown;
-        let first = card.enter(run.what.faults, outcome, run.took.as_secs_f64());
+    fn record_run(&mut self, run: &ExitedRun<ZooRunSpec>, outcome: &ZooRunOutcome) {
+        let card = &mut self.cards[run.tag.subject];
+        let was_shown = card.progress().found_without_traces;
+        let first = card.record_run(run.tag.faults, outcome, run.elapsed.as_secs_f64());
         // The first hit visible to clients also counts as a first, after trace-only hits.
-        let first = first || (!was_shown && card.standing().shown);
+        let first = first || (!was_shown && card.progress().found_without_traces);
         let reported = !outcome.rules.is_empty();
         let after_s = self.started.elapsed().as_secs();
         if first || (card.control && reported) || outcome.verdict.is_none() {
             let rules: Vec<&str> = outcome.rules.iter().map(String::as_str).collect();
             let what = match (outcome.verdict.is_none(), card.control) {
-                (true, _) => format!("a run ended without a verdict: {}", outcome.last_words),
+                (true, _) => format!("a run ended without a verdict: {}", outcome.last_error),
                 (false, true) => format!("FALSE POSITIVE reported by {}", rules.join(", ")),
                 (false, false) => format!("found by {} in run {}", rules.join(", "), card.runs),
             };
-            stdout::note(&format!(
+            stdout::print_note(&format!(
                 "{after_s:>5} s  {:<9}  {what}, seed {}",
-                card.id, run.what.seed
+                card.id, run.tag.seed
             ));
         }
         // Keep only first hits and false positives, since other runs would just fill the disk.
         if !(first || card.control && reported) {
-            remove(&run.out);
+            remove_run_dir(&run.out);
         }
     }
 }
 
-fn remove(folder: &Path) {
-    if let Err(error) = fs::remove_dir_all(folder) {
-        tracing::warn!(folder = %folder.display(), %error, "cannot remove the directory of a run");
+fn remove_run_dir(dir: &Path) {
+    if let Err(error) = fs::remove_dir_all(dir) {
+        tracing::warn!(folder = %dir.display(), %error, "cannot remove the directory of a run");
     }
 }
 
-fn score_lines(score: &Score<'_>) -> Vec<Line> {
-    let lines = score.cards.iter().map(|card| Line {
+fn score_rows(score: &ZooScore<'_>) -> Vec<ZooScoreRow> {
+    let lines = score.cards.iter().map(|card| ZooScoreRow {
         id: card.id.to_owned(),
-        what: card.what.to_owned(),
+        description: card.what.to_owned(),
         runs: card.runs,
         hits: card.hits,
         without_traces: card.hits_without_traces,
         rate_percent: (card.rate_from * 100.0, card.rate_to * 100.0),
         seconds: (card.hits > 0).then_some(card.seconds),
         simulated: card.simulated.as_ref().map(|tally| (tally.hits, tally.runs)),
-        rules: most_frequent(&card.by_rule),
+        rules: rules_by_frequency(&card.by_rule),
     });
     lines.collect()
 }
 
 /// Formats each rule with its number of hits, most frequent first.
-fn most_frequent(by_rule: &BTreeMap<String, u32>) -> Vec<String> {
+fn rules_by_frequency(by_rule: &BTreeMap<String, u32>) -> Vec<String> {
     let mut rules: Vec<(&String, &u32)> = by_rule.iter().collect();
     rules.light_sort_by_key(|(_, hits)| Reverse(**hits));
     rules.into_iter().map(|(rule, hits)| format!("{rule} {hits}")).collect()
 }
 
-fn summary(score: &Score<'_>) -> Vec<String> {
+fn summary_lines(score: &ZooScore<'_>) -> Vec<String> {
     let seconds = |value: Option<f64>| {
         value.map_or_else(|| "not reached".to_owned(), |value| format!("{value:.0} s"))
     };
-    let ((raft, of_raft), (quorum, of_quorum)) = (score.share('R'), score.share('Q'));
+    let ((raft, of_raft), (quorum, of_quorum)) =
+        (score.found_in_store('R'), score.found_in_store('Q'));
     let by: Vec<String> =
         score.found_by.iter().map(|(oracle, bugs)| format!("{oracle} {bugs}")).collect();
     let time = score.time_to_detection;
@@ -269,9 +276,13 @@ fn summary(score: &Score<'_>) -> Vec<String> {
             unseen.join(", ")
         ));
     }
-    let missed: Vec<&str> = score.missed().into_iter().collect();
+    let missed: Vec<&str> = score.missed_bugs().into_iter().collect();
     if !missed.is_empty() {
         lines.push(format!("not found: {}", missed.join(", ")));
     }
     lines
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{ZooResult as Visit, run_zoo as visit};

@@ -1,12 +1,12 @@
 //! Renders the zoo score as a text table.
 
-use crate::report::table::Table;
+use crate::report::table::TextTable;
 
 /// One row of the score table, for a planted bug or a control.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
+pub(crate) struct ZooScoreRow {
     pub(crate) id: String,
-    pub(crate) what: String,
+    pub(crate) description: String,
     pub(crate) runs: u32,
     pub(crate) hits: u32,
     /// Number of hits that did not need the nodes' traces.
@@ -22,7 +22,7 @@ pub(crate) struct Line {
 }
 
 /// Renders the score table, followed by the `summary` lines.
-pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
+pub(crate) fn render_table(lines: &[ZooScoreRow], summary: &[String]) -> String {
     // Simulated hits do not count as finds, so they get a separate column, and only on request.
     let is_simulated = lines.iter().any(|line| line.simulated.is_some());
     let column = |cell: String| is_simulated.then_some(cell);
@@ -31,12 +31,12 @@ pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
             .into_iter()
             .chain(is_simulated.then_some("simulated"))
             .collect();
-    let mut table = Table::new(2, headings);
+    let mut table = TextTable::new(2, headings);
     for line in lines {
         let (from, to) = line.rate_percent;
         let cells = [
             line.id.clone(),
-            line.what.clone(),
+            line.description.clone(),
             line.runs.to_string(),
             line.hits.to_string(),
             line.without_traces.to_string(),
@@ -45,10 +45,11 @@ pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
         ];
         let simulated =
             line.simulated.map_or_else(|| "-".into(), |(hits, runs)| format!("{hits} of {runs}"));
-        table.row(cells.into_iter().chain(column(simulated)));
+        table.add_row(cells.into_iter().chain(column(simulated)));
     }
-    let by = std::iter::once("rules".to_owned()).chain(lines.iter().map(|line| rules(&line.rules)));
-    let rows = table.lines().into_iter().zip(by);
+    let by = std::iter::once("rules".to_owned())
+        .chain(lines.iter().map(|line| format_rules(&line.rules)));
+    let rows = table.to_lines().into_iter().zip(by);
     let mut text: String =
         rows.map(|(row, by)| format!("{row}  {by}").trim_end().to_owned() + "\n").collect();
     text.push('\n');
@@ -59,7 +60,7 @@ pub(crate) fn text(lines: &[Line], summary: &[String]) -> String {
 /// Maximum number of rules listed in a row. `zoo.json` lists them all.
 const RULES_MAX: usize = 4;
 
-fn rules(rules: &[String]) -> String {
+fn format_rules(rules: &[String]) -> String {
     let mut text = rules[..rules.len().min(RULES_MAX)].join(", ");
     if rules.len() > RULES_MAX {
         text.push_str(&format!(" and {} more", rules.len() - RULES_MAX));
@@ -73,9 +74,9 @@ mod tests {
 
     #[test]
     fn the_score_is_a_table_with_its_sentences_below() {
-        let line = |id: &str, hits, seconds, rules: &[&str]| Line {
+        let line = |id: &str, hits, seconds, rules: &[&str]| ZooScoreRow {
             id: id.into(),
-            what: "does something wrong".into(),
+            description: "does something wrong".into(),
             runs: 14,
             hits,
             without_traces: hits / 2,
@@ -101,7 +102,7 @@ mod tests {
             ),
             line("C2 raft", 0, None, &[]),
         ];
-        insta::assert_snapshot!(text(&lines, &["found 1 of 1 bugs".into()]), @r"
+        insta::assert_snapshot!(render_table(&lines, &["found 1 of 1 bugs".into()]), @r"
     id       bug                   runs  hits  no traces  rate 95 % CI  first hit  rules
     R04      does something wrong    14     2          1     4 to 40 %       31 s  linearizability 1, trace T8 2
     R08      does something wrong    14     9          4     4 to 40 %        9 s  trace T1 9, trace T6 3, trace T7 3, trace T9 2 and 2 more
@@ -112,10 +113,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_simulated_stands_in_a_column_of_its_own() {
-        let line = |id: &str, simulated| Line {
+    fn simulated_runs_get_a_separate_column() {
+        let line = |id: &str, simulated| ZooScoreRow {
             id: id.into(),
-            what: "does something wrong".into(),
+            description: "does something wrong".into(),
             runs: 0,
             hits: 0,
             without_traces: 0,
@@ -124,7 +125,7 @@ mod tests {
             simulated,
             rules: Vec::new(),
         };
-        insta::assert_snapshot!(text(&[line("R04", Some((7, 20))), line("R05", None)], &[]), @r"
+        insta::assert_snapshot!(render_table(&[line("R04", Some((7, 20))), line("R05", None)], &[]), @r"
     id   bug                   runs  hits  no traces  rate 95 % CI  first hit  simulated  rules
     R04  does something wrong     0     0          0    0 to 100 %          -    7 of 20
     R05  does something wrong     0     0          0    0 to 100 %          -          -

@@ -18,7 +18,7 @@ const RUNS_PER_FOUND: u32 = 8;
 /// The set of faults used in a zoo run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Faults {
+pub(super) enum ZooFaultSet {
     /// The minimal faults that the catalogue lists for the bug.
     Expected,
     /// The default `storm` profile.
@@ -30,60 +30,69 @@ pub(super) enum Faults {
 }
 
 /// Fault sets of a bug's successive runs. The rotation then repeats from the second entry.
-const TOUR: [Faults; 4] = [Faults::Storm, Faults::Combos, Faults::Combos, Faults::CombosOfFive];
+const ROTATION: [ZooFaultSet; 4] =
+    [ZooFaultSet::Storm, ZooFaultSet::Combos, ZooFaultSet::Combos, ZooFaultSet::CombosOfFive];
 
-impl Faults {
+impl ZooFaultSet {
     /// Returns the fault set for a subject's next run. With `hints`, every other run of a bug gets
     /// exactly the faults that it needs.
-    fn of(standing: Standing, hints: bool) -> Faults {
-        let begun = standing.begun as usize;
-        match (standing.control, hints) {
+    fn for_next_run(progress: SubjectProgress, hints: bool) -> ZooFaultSet {
+        let n_started = progress.n_started as usize;
+        match (progress.control, hints) {
             // Controls mostly use the short profile, so that there are many of them.
-            (true, _) if begun % TOUR.len() == 1 => Faults::Combos,
-            (true, _) => Faults::Storm,
-            (false, true) if begun.is_multiple_of(2) => Faults::Expected,
-            (false, true) => Faults::Storm,
-            (false, false) => TOUR[begun.checked_sub(1).map_or(0, |it| 1 + it % (TOUR.len() - 1))],
+            (true, _) if n_started % ROTATION.len() == 1 => ZooFaultSet::Combos,
+            (true, _) => ZooFaultSet::Storm,
+            (false, true) if n_started.is_multiple_of(2) => ZooFaultSet::Expected,
+            (false, true) => ZooFaultSet::Storm,
+            (false, false) => {
+                ROTATION[n_started.checked_sub(1).map_or(0, |it| 1 + it % (ROTATION.len() - 1))]
+            }
         }
     }
 }
 
 /// The progress of one zoo subject, a bug or a control.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Standing {
-    pub(super) begun: u32,
+pub(super) struct SubjectProgress {
+    pub(super) n_started: u32,
     /// Whether any run reported a violation.
     pub(super) found: bool,
     /// Whether any run reported a violation that did not need the nodes' traces.
-    pub(super) shown: bool,
+    pub(super) found_without_traces: bool,
     /// Whether the subject is a control, which has no bug to find.
     pub(super) control: bool,
 }
 
 /// Returns the index and fault set of the subject to run next, or `None` if there are no subjects.
-pub(super) fn next(standings: &[Standing], hints: bool) -> Option<(usize, Faults)> {
-    let total: u32 = standings.iter().map(|standing| standing.begun).sum();
-    let of_controls: u32 =
-        standings.iter().filter(|standing| standing.control).map(|standing| standing.begun).sum();
-    let of_bugs = total - of_controls;
-    let fewest = |wanted: &dyn Fn(&Standing) -> bool| {
-        let fitting = standings.iter().enumerate().filter(|(_, standing)| wanted(standing));
-        fitting.min_by_key(|(number, standing)| (standing.begun, *number)).map(|(number, _)| number)
+pub(super) fn choose_next_run(
+    subjects: &[SubjectProgress],
+    hints: bool,
+) -> Option<(usize, ZooFaultSet)> {
+    let total: u32 = subjects.iter().map(|progress| progress.n_started).sum();
+    let control_runs: u32 = subjects
+        .iter()
+        .filter(|progress| progress.control)
+        .map(|progress| progress.n_started)
+        .sum();
+    let bug_runs = total - control_runs;
+    let fewest = |wanted: &dyn Fn(&SubjectProgress) -> bool| {
+        let fitting = subjects.iter().enumerate().filter(|(_, progress)| wanted(progress));
+        fitting.min_by_key(|(index, progress)| (progress.n_started, *index)).map(|(index, _)| index)
     };
-    let control = || fewest(&|standing| standing.control);
-    let hidden = || fewest(&|standing| !standing.control && !standing.found);
-    let unseen = || fewest(&|standing| !standing.control && !standing.shown);
-    let found = || fewest(&|standing| !standing.control && standing.found);
-    let number = if total % RUNS_PER_CONTROL == RUNS_PER_CONTROL - 1 {
+    let control = || fewest(&|progress| progress.control);
+    let hidden = || fewest(&|progress| !progress.control && !progress.found);
+    let unseen = || fewest(&|progress| !progress.control && !progress.found_without_traces);
+    let found = || fewest(&|progress| !progress.control && progress.found);
+    let index = if total % RUNS_PER_CONTROL == RUNS_PER_CONTROL - 1 {
         control().or_else(hidden).or_else(found)
-    } else if of_bugs % RUNS_PER_FOUND == RUNS_PER_FOUND - 1 {
+    } else if bug_runs % RUNS_PER_FOUND == RUNS_PER_FOUND - 1 {
         found().or_else(hidden).or_else(control)
-    } else if of_bugs.is_multiple_of(RUNS_PER_FOUND) {
+    } else if bug_runs.is_multiple_of(RUNS_PER_FOUND) {
         hidden().or_else(unseen).or_else(found).or_else(control)
     } else {
         unseen().or_else(found).or_else(control)
     }?;
-    Some((number, Faults::of(standings[number], hints)))
+    Some((index, ZooFaultSet::for_next_run(subjects[index], hints)))
 }
 
 #[cfg(test)]
@@ -92,73 +101,85 @@ mod tests {
 
     /// Schedules `runs` runs over `controls` controls and some bugs. Bug `i` is detected in its run
     /// number `found_in[i]`.
-    fn play(found_in: &[u32], controls: usize, runs: u32) -> Vec<Standing> {
-        let control = Standing { control: true, ..Standing::default() };
-        let mut standings = vec![Standing::default(); found_in.len()];
-        standings.extend(vec![control; controls]);
+    fn simulate_schedule(found_in: &[u32], controls: usize, runs: u32) -> Vec<SubjectProgress> {
+        let control = SubjectProgress { control: true, ..SubjectProgress::default() };
+        let mut subjects = vec![SubjectProgress::default(); found_in.len()];
+        subjects.extend(vec![control; controls]);
         for _ in 0..runs {
-            let (number, _) = next(&standings, true).expect("there is always a subject");
-            standings[number].begun += 1;
-            standings[number].found =
-                found_in.get(number).is_some_and(|found_in| standings[number].begun >= *found_in);
-            standings[number].shown = standings[number].found;
+            let (index, _) = choose_next_run(&subjects, true).expect("there is always a subject");
+            subjects[index].n_started += 1;
+            subjects[index].found =
+                found_in.get(index).is_some_and(|found_in| subjects[index].n_started >= *found_in);
+            subjects[index].found_without_traces = subjects[index].found;
         }
-        standings
+        subjects
     }
 
     #[test]
     fn a_third_of_the_runs_are_controls() {
-        let standings = play(&[1, 2, 1000, 3], 2, 600);
-        let of_controls: u32 = standings[4..].iter().map(|standing| standing.begun).sum();
-        assert_eq!(of_controls, 200);
-        assert_eq!(standings[4].begun, standings[5].begun);
+        let subjects = simulate_schedule(&[1, 2, 1000, 3], 2, 600);
+        let control_runs: u32 = subjects[4..].iter().map(|progress| progress.n_started).sum();
+        assert_eq!(control_runs, 200);
+        assert_eq!(subjects[4].n_started, subjects[5].n_started);
     }
 
     #[test]
-    fn what_is_hidden_gets_the_time_and_what_is_found_some_of_it() {
-        let standings = play(&[1, 1, 1, 1000, 1000], 0, 400);
-        assert!(standings[3].begun >= 140 && standings[4].begun >= 140, "{standings:?}");
-        assert!(standings[..3].iter().all(|standing| standing.begun >= 10), "{standings:?}");
+    fn undetected_bugs_get_most_runs_and_detected_ones_some() {
+        let subjects = simulate_schedule(&[1, 1, 1, 1000, 1000], 0, 400);
+        assert!(subjects[3].n_started >= 140 && subjects[4].n_started >= 140, "{subjects:?}");
+        assert!(subjects[..3].iter().all(|progress| progress.n_started >= 10), "{subjects:?}");
     }
 
     #[test]
-    fn what_only_traces_have_shown_has_time_of_its_own() {
-        let found = Standing { begun: 1, found: true, ..Standing::default() };
-        let mut standings = [found, Standing { shown: true, ..found }, Standing::default()];
+    fn bugs_detected_only_by_traces_keep_getting_runs() {
+        let found = SubjectProgress { n_started: 1, found: true, ..SubjectProgress::default() };
+        let mut subjects = [
+            found,
+            SubjectProgress { found_without_traces: true, ..found },
+            SubjectProgress::default(),
+        ];
         for _ in 0..400 {
-            let (number, _) = next(&standings, true).expect("there is always a subject");
-            standings[number].begun += 1;
+            let (index, _) = choose_next_run(&subjects, true).expect("there is always a subject");
+            subjects[index].n_started += 1;
         }
-        let begun = standings.map(|standing| standing.begun);
+        let begun = subjects.map(|progress| progress.n_started);
         assert!(begun[0] > 100 && begun[2] > 100 && begun[1] > 20, "{begun:?}");
     }
 
     #[test]
     fn every_subject_is_run_before_any_is_run_often() {
-        let standings = play(&[1000; 36], 3, 60);
-        assert!(standings[..36].iter().all(|standing| standing.begun >= 1), "{standings:?}");
+        let subjects = simulate_schedule(&[1000; 36], 3, 60);
+        assert!(subjects[..36].iter().all(|progress| progress.n_started >= 1), "{subjects:?}");
     }
 
     #[test]
     fn without_hints_every_bug_meets_the_same_storms() {
-        let of = |begun| Faults::of(Standing { begun, ..Standing::default() }, false);
-        let (three, five) = (Faults::Combos, Faults::CombosOfFive);
+        let of = |begun| {
+            ZooFaultSet::for_next_run(
+                SubjectProgress { n_started: begun, ..SubjectProgress::default() },
+                false,
+            )
+        };
+        let (three, five) = (ZooFaultSet::Combos, ZooFaultSet::CombosOfFive);
         assert_eq!(
             [0, 1, 2, 3, 4, 5, 6].map(of),
-            [Faults::Storm, three, three, five, three, three, five]
+            [ZooFaultSet::Storm, three, three, five, three, three, five]
         );
     }
 
     #[test]
     fn with_hints_takes_turns_between_expected_faults_and_the_storm() {
-        let mut standings = [Standing::default()];
+        let mut subjects = [SubjectProgress::default()];
         let mut faults = Vec::new();
         for _ in 0..4 {
-            let (_, how) = next(&standings, true).expect("there is a bug");
+            let (_, how) = choose_next_run(&subjects, true).expect("there is a bug");
             faults.push(how);
-            standings[0].begun += 1;
+            subjects[0].n_started += 1;
         }
-        assert_eq!(faults, [Faults::Expected, Faults::Storm, Faults::Expected, Faults::Storm]);
-        assert_eq!(next(&[], true), None);
+        assert_eq!(
+            faults,
+            [ZooFaultSet::Expected, ZooFaultSet::Storm, ZooFaultSet::Expected, ZooFaultSet::Storm]
+        );
+        assert_eq!(choose_next_run(&[], true), None);
     }
 }

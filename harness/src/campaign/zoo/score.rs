@@ -6,15 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use squall_checker::verdict::Verdict;
 
-use super::one_run::{Oracle, Outcome};
-use super::rounds::{Faults, Standing};
-use super::simulated::Tally;
-use super::subject::Subject;
-use crate::statistics::{Median, Watched, median, wilson};
+use super::outcome::{DetectorKind, ZooRunOutcome};
+use super::rounds::{SubjectProgress, ZooFaultSet};
+use super::simulated::SimulatedTally;
+use super::subject::ZooSubject;
+use crate::statistics::{
+    MedianEstimate, SurvivalObservation, kaplan_meier_median, wilson_interval,
+};
 
 /// The results of one zoo subject.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Card {
+pub(super) struct SubjectScore {
     pub(super) id: &'static str,
     pub(super) what: &'static str,
     pub(super) control: bool,
@@ -30,7 +32,7 @@ pub(super) struct Card {
     pub(super) rate_from: f64,
     pub(super) rate_to: f64,
     /// Hits by kind of checker. One run may count for several kinds.
-    pub(super) by_oracle: BTreeMap<Oracle, u32>,
+    pub(super) by_oracle: BTreeMap<DetectorKind, u32>,
     /// Hits by violated rule.
     pub(super) by_rule: BTreeMap<String, u32>,
     /// Run time until the first hit, or the total run time if there was none.
@@ -39,16 +41,16 @@ pub(super) struct Card {
     pub(super) undecided: BTreeMap<String, u32>,
     /// Results of simulated runs, if any were requested. They do not affect the score.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) simulated: Option<Tally>,
+    pub(super) simulated: Option<SimulatedTally>,
     #[serde(skip)]
     begun: u32,
 }
 
-impl Card {
-    pub(super) fn new(subject: Subject) -> Card {
-        Card {
+impl SubjectScore {
+    pub(super) fn new(subject: ZooSubject) -> SubjectScore {
+        SubjectScore {
             id: subject.id(),
-            what: subject.what(),
+            what: subject.description(),
             control: subject.is_control(),
             runs: 0,
             hits: 0,
@@ -66,21 +68,26 @@ impl Card {
         }
     }
 
-    pub(super) fn begin(&mut self) {
+    pub(super) fn record_start(&mut self) {
         self.begun += 1;
     }
 
-    pub(super) fn standing(&self) -> Standing {
-        Standing {
-            begun: self.begun,
+    pub(super) fn progress(&self) -> SubjectProgress {
+        SubjectProgress {
+            n_started: self.begun,
             found: self.hits > 0,
-            shown: self.hits_without_traces > 0,
+            found_without_traces: self.hits_without_traces > 0,
             control: self.control,
         }
     }
 
     /// Records a run that took `seconds`. Returns whether it is the subject's first hit.
-    pub(super) fn enter(&mut self, faults: Faults, outcome: &Outcome, seconds: f64) -> bool {
+    pub(super) fn record_run(
+        &mut self,
+        faults: ZooFaultSet,
+        outcome: &ZooRunOutcome,
+        seconds: f64,
+    ) -> bool {
         if self.hits == 0 {
             self.seconds += seconds;
         }
@@ -96,25 +103,25 @@ impl Card {
         let hit = outcome.verdict == Some(Verdict::Invalid);
         self.runs += 1;
         self.hits += u32::from(hit);
-        self.hits_without_traces += u32::from(hit && outcome.shows_without_traces);
-        if faults == Faults::Expected {
+        self.hits_without_traces += u32::from(hit && outcome.found_without_traces);
+        if faults == ZooFaultSet::Expected {
             self.runs_expected += 1;
             self.hits_expected += u32::from(hit);
         }
-        for oracle in &outcome.oracles {
-            *self.by_oracle.entry(*oracle).or_default() += 1;
+        for detector in &outcome.detectors {
+            *self.by_oracle.entry(*detector).or_default() += 1;
         }
         for rule in &outcome.rules {
             *self.by_rule.entry(rule.clone()).or_default() += 1;
         }
-        (self.rate_from, self.rate_to) = wilson(self.hits, self.runs);
+        (self.rate_from, self.rate_to) = wilson_interval(self.hits, self.runs);
         hit && self.hits == 1
     }
 }
 
 /// The score of a whole zoo session, as stored in `zoo.json`.
 #[derive(Debug, Serialize)]
-pub(super) struct Score<'a> {
+pub(super) struct ZooScore<'a> {
     pub(super) squall_zoo: u32,
     pub(super) seed: u64,
     pub(super) bugs: usize,
@@ -124,31 +131,33 @@ pub(super) struct Score<'a> {
     /// Number of bugs that each kind of checker detected at least once.
     pub(super) found_by: BTreeMap<&'static str, usize>,
     /// Median run time until a bug's first hit, in seconds.
-    pub(super) time_to_detection: Median,
+    pub(super) time_to_detection: MedianEstimate,
     pub(super) control_runs: u32,
     pub(super) false_alarms: u32,
-    pub(super) cards: &'a [Card],
+    pub(super) cards: &'a [SubjectScore],
 }
 
-impl<'a> Score<'a> {
-    pub(super) fn of(seed: u64, cards: &'a [Card]) -> Score<'a> {
-        let bugs: Vec<&Card> = cards.iter().filter(|card| !card.control).collect();
+impl<'a> ZooScore<'a> {
+    pub(super) fn new(seed: u64, cards: &'a [SubjectScore]) -> ZooScore<'a> {
+        let bugs: Vec<&SubjectScore> = cards.iter().filter(|card| !card.control).collect();
         let controls = || cards.iter().filter(|card| card.control);
-        let times: Vec<Watched> = bugs
+        let times: Vec<SurvivalObservation> = bugs
             .iter()
-            .map(|card| Watched { seconds: card.seconds, found: card.hits > 0 })
+            .map(|card| SurvivalObservation { seconds: card.seconds, found: card.hits > 0 })
             .collect();
-        let found_by = |oracle: Oracle| {
-            bugs.iter().filter(|card| card.by_oracle.contains_key(&oracle)).count()
+        let found_by = |detector: DetectorKind| {
+            bugs.iter().filter(|card| card.by_oracle.contains_key(&detector)).count()
         };
-        Score {
+        ZooScore {
             squall_zoo: 1,
             seed,
             bugs: bugs.len(),
             found: bugs.iter().filter(|card| card.hits > 0).count(),
             found_without_traces: bugs.iter().filter(|card| card.hits_without_traces > 0).count(),
-            found_by: Oracle::ALL.map(|oracle| (oracle.name(), found_by(oracle))).into(),
-            time_to_detection: median(&times),
+            found_by: DetectorKind::ALL
+                .map(|detector| (detector.name(), found_by(detector)))
+                .into(),
+            time_to_detection: kaplan_meier_median(&times),
             control_runs: controls().map(|card| card.runs).sum(),
             false_alarms: controls().map(|card| card.hits).sum(),
             cards,
@@ -156,14 +165,14 @@ impl<'a> Score<'a> {
     }
 
     /// Returns `(found, bugs)` for one store, identified by the first letter of its bug IDs.
-    pub(super) fn share(&self, letter: char) -> (usize, usize) {
-        let of = |card: &&Card| !card.control && card.id.starts_with(letter);
-        let bugs: Vec<&Card> = self.cards.iter().filter(of).collect();
+    pub(super) fn found_in_store(&self, prefix: char) -> (usize, usize) {
+        let is_in_store = |card: &&SubjectScore| !card.control && card.id.starts_with(prefix);
+        let bugs: Vec<&SubjectScore> = self.cards.iter().filter(is_in_store).collect();
         (bugs.iter().filter(|card| card.hits > 0).count(), bugs.len())
     }
 
     /// Returns the IDs of the bugs that no run detected.
-    pub(super) fn missed(&self) -> BTreeSet<&'static str> {
+    pub(super) fn missed_bugs(&self) -> BTreeSet<&'static str> {
         let missed = self.cards.iter().filter(|card| !card.control && card.hits == 0);
         missed.map(|card| card.id).collect()
     }
@@ -171,47 +180,65 @@ impl<'a> Score<'a> {
 
 #[cfg(test)]
 mod tests {
-    use squall_node::bugs::{Bug, Store};
+    use squall_node::bugs::{Bug, BugStore};
 
     use super::*;
 
-    fn outcome(verdict: Verdict, oracles: &[Oracle]) -> Outcome {
-        Outcome {
+    fn outcome(verdict: Verdict, oracles: &[DetectorKind]) -> ZooRunOutcome {
+        ZooRunOutcome {
             verdict: Some(verdict),
-            oracles: oracles.iter().copied().collect(),
+            detectors: oracles.iter().copied().collect(),
             rules: BTreeSet::from(["linearizability".to_owned()]),
-            shows_without_traces: oracles.contains(&Oracle::History),
-            last_words: String::new(),
+            found_without_traces: oracles.contains(&DetectorKind::History),
+            last_error: String::new(),
         }
     }
 
     #[test]
-    fn counts_time_to_the_first_hit_and_runs_that_were_judged() {
-        let mut card = Card::new(Subject::Bug(Bug::R04));
-        assert!(!card.enter(Faults::Expected, &outcome(Verdict::Valid, &[]), 9.0));
-        assert!(!card.enter(Faults::Storm, &outcome(Verdict::Vacuous, &[]), 9.0));
-        assert!(card.enter(Faults::Storm, &outcome(Verdict::Invalid, &[Oracle::Trace]), 9.0));
-        assert!(!card.enter(
-            Faults::Expected,
-            &outcome(Verdict::Invalid, &[Oracle::Trace, Oracle::History]),
+    fn counts_time_to_the_first_hit_and_conclusive_runs() {
+        let mut card = SubjectScore::new(ZooSubject::Bug(Bug::R04));
+        assert!(!card.record_run(ZooFaultSet::Expected, &outcome(Verdict::Valid, &[]), 9.0));
+        assert!(!card.record_run(ZooFaultSet::Storm, &outcome(Verdict::Vacuous, &[]), 9.0));
+        assert!(card.record_run(
+            ZooFaultSet::Storm,
+            &outcome(Verdict::Invalid, &[DetectorKind::Trace]),
+            9.0
+        ));
+        assert!(!card.record_run(
+            ZooFaultSet::Expected,
+            &outcome(Verdict::Invalid, &[DetectorKind::Trace, DetectorKind::History]),
             9.0
         ));
         assert_eq!((card.runs, card.hits, card.runs_expected, card.hits_expected), (3, 2, 2, 1));
         assert_eq!(card.hits_without_traces, 1);
         assert_eq!((card.seconds, card.undecided["vacuous"]), (27.0, 1));
-        assert_eq!((card.by_oracle[&Oracle::Trace], card.by_oracle[&Oracle::History]), (2, 1));
+        assert_eq!(
+            (card.by_oracle[&DetectorKind::Trace], card.by_oracle[&DetectorKind::History]),
+            (2, 1)
+        );
     }
 
     #[test]
     fn a_control_that_is_reported_is_a_false_alarm_and_no_find() {
-        let mut control = Card::new(Subject::Unmodified(Store::Raft));
-        control.enter(Faults::Storm, &outcome(Verdict::Invalid, &[Oracle::History]), 9.0);
-        let mut found = Card::new(Subject::Bug(Bug::R04));
-        found.enter(Faults::Storm, &outcome(Verdict::Invalid, &[Oracle::Trace]), 9.0);
-        let cards = [found, Card::new(Subject::Bug(Bug::R05)), control];
-        let score = Score::of(7, &cards);
+        let mut control = SubjectScore::new(ZooSubject::Unmodified(BugStore::Raft));
+        control.record_run(
+            ZooFaultSet::Storm,
+            &outcome(Verdict::Invalid, &[DetectorKind::History]),
+            9.0,
+        );
+        let mut found = SubjectScore::new(ZooSubject::Bug(Bug::R04));
+        found.record_run(
+            ZooFaultSet::Storm,
+            &outcome(Verdict::Invalid, &[DetectorKind::Trace]),
+            9.0,
+        );
+        let cards = [found, SubjectScore::new(ZooSubject::Bug(Bug::R05)), control];
+        let score = ZooScore::new(7, &cards);
         assert_eq!((score.found, score.bugs, score.false_alarms, score.control_runs), (1, 2, 1, 1));
         assert_eq!((score.found_by["trace"], score.found_by["history"]), (1, 0));
-        assert_eq!((score.share('R'), score.missed()), ((1, 2), BTreeSet::from(["R05"])));
+        assert_eq!(
+            (score.found_in_store('R'), score.missed_bugs()),
+            ((1, 2), BTreeSet::from(["R05"]))
+        );
     }
 }

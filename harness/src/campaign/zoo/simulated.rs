@@ -9,14 +9,14 @@ use serde::Serialize;
 use squall_checker::sorting;
 use squall_checker::verdict::Verdict;
 
-use super::rounds::Faults;
-use super::subject::Subject;
-use crate::options::plan::of_words;
+use super::rounds::ZooFaultSet;
+use super::subject::ZooSubject;
+use crate::options::plan::plan_from_args;
 use crate::sim::{Options, simulate};
 
 /// The results of the simulated runs of one zoo subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Tally {
+pub struct SimulatedTally {
     /// Number of runs, half with the bug's minimal faults and half with the default profile.
     pub runs: u32,
     /// Number of runs that reported a violation.
@@ -32,27 +32,32 @@ pub struct Tally {
 ///
 /// # Errors
 /// Fails if this build has no planted bugs.
-pub fn tally_all(seed: u64, runs: u32) -> Result<Vec<(&'static str, Tally)>> {
-    let all = Subject::all().into_iter().filter(|subject| subject.can_be_simulated());
-    all.map(|subject| Ok((subject.id(), tally(subject, seed, runs)?))).collect()
+pub fn tally_all(seed: u64, runs: u32) -> Result<Vec<(&'static str, SimulatedTally)>> {
+    let all = ZooSubject::all().into_iter().filter(|subject| subject.can_be_simulated());
+    all.map(|subject| Ok((subject.id(), simulate_subject(subject, seed, runs)?))).collect()
 }
 
 /// Simulates the plans that `squall run` would execute for `subject`, and counts the verdicts.
-pub(super) fn tally(subject: Subject, seed: u64, runs: u32) -> Result<Tally> {
-    let mut tally = Tally::default();
+pub(super) fn simulate_subject(
+    subject: ZooSubject,
+    seed: u64,
+    runs: u32,
+) -> Result<SimulatedTally> {
+    let mut tally = SimulatedTally::default();
     for number in 0..runs {
-        let faults = if number % 2 == 0 { Faults::Expected } else { Faults::Storm };
-        let plan = of_words(&subject.arguments(faults, seed + u64::from(number)))?;
+        let faults = if number % 2 == 0 { ZooFaultSet::Expected } else { ZooFaultSet::Storm };
+        let plan = plan_from_args(&subject.run_args(faults, seed + u64::from(number)))?;
         let report = simulate(&plan, &Options::default()).map_err(anyhow::Error::msg)?;
-        let judgement = report.judgement.context("cannot check a simulated run")?;
+        let result = report.judgement.context("cannot check a simulated run")?;
         tally.runs += 1;
-        match judgement.verdict {
+        match result.verdict {
             Verdict::Valid => {}
             Verdict::Invalid => {
                 tally.hits += 1;
-                let broken =
-                    judgement.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-                let rules: BTreeSet<&String> = sorting::set(broken.map(|finding| &finding.rule));
+                let violations =
+                    result.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+                let rules: BTreeSet<&String> =
+                    sorting::collect_set(violations.map(|finding| &finding.rule));
                 for rule in rules {
                     *tally.by_rule.entry(rule.clone()).or_default() += 1;
                 }
@@ -63,9 +68,13 @@ pub(super) fn tally(subject: Subject, seed: u64, runs: u32) -> Result<Tally> {
     Ok(tally)
 }
 
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::SimulatedTally as Tally;
+
 #[cfg(test)]
 mod tests {
-    use squall_node::bugs::{Bug, Store};
+    use squall_node::bugs::{Bug, BugStore};
 
     use super::*;
 
@@ -73,7 +82,7 @@ mod tests {
     #[ignore = "a long sweep"]
     fn the_simulator_finds_bugs_that_show_at_once() {
         for bug in [Bug::R09, Bug::R22, Bug::R36] {
-            let tally = tally(Subject::Bug(bug), 1, 4).unwrap();
+            let tally = simulate_subject(ZooSubject::Bug(bug), 1, 4).unwrap();
             assert!(tally.hits > 0, "{}: {tally:?}", bug.id());
         }
     }
@@ -82,11 +91,11 @@ mod tests {
     #[ignore = "a long sweep"]
     fn the_simulator_reports_no_control() {
         for subject in [
-            Subject::Unmodified(Store::Raft),
-            Subject::Unmodified(Store::Quorum),
-            Subject::Harmless,
+            ZooSubject::Unmodified(BugStore::Raft),
+            ZooSubject::Unmodified(BugStore::Quorum),
+            ZooSubject::Harmless,
         ] {
-            let mut tally = tally(subject, 1, 7).unwrap();
+            let mut tally = simulate_subject(subject, 1, 7).unwrap();
             // A short run has one fault of each kind. In about 1 run of 20, the store ignores a
             // fault's request.
             let n_vacuous = tally.undecided.remove("vacuous").unwrap_or(0);

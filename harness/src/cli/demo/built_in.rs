@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::campaign::gate::Gate;
+use crate::campaign::gate::GateFile;
 
 /// The name and contents of an embedded demo file.
-pub(super) type File = (&'static str, &'static str);
+pub(super) type DemoFile = (&'static str, &'static str);
 
 macro_rules! demo {
     ($name:literal: $($file:literal)+) => {
@@ -14,7 +14,7 @@ macro_rules! demo {
 }
 
 /// The names and files of the built-in demos, quickest first.
-pub(super) const DEMOS: &[(&str, &[File])] = &[
+pub(super) const DEMOS: &[(&str, &[DemoFile])] = &[
     demo!("postgres-12.3": "gate.toml" "postgres.toml" "client.py" "found.jsonl"),
     demo!("postgres-14.3": "gate.toml" "postgres.toml" "client.py" "found.jsonl"),
     demo!("etcd-3.4.3": "gate.toml" "plan.toml" "found.jsonl"),
@@ -23,12 +23,13 @@ pub(super) const DEMOS: &[(&str, &[File])] = &[
 ];
 
 /// Returns the files of the built-in demo with this name, if there is one.
-pub(super) fn files(named: &Path) -> Option<&'static [File]> {
+pub(super) fn demo_files(named: &Path) -> Option<&'static [DemoFile]> {
     DEMOS.iter().find(|(name, _)| Path::new(name) == named).map(|(_, files)| *files)
 }
 
 /// Parses a demo's gate file without checking that the files it refers to exist.
-pub(super) fn gate(files: &[File]) -> Gate {
-    let text = files.iter().find(|(name, _)| *name == super::GATE).expect("each has its checks").1;
-    Gate::outline(text).expect("the checks can be read")
+pub(super) fn parse_gate(files: &[DemoFile]) -> GateFile {
+    let text =
+        files.iter().find(|(name, _)| *name == super::GATE_FILE).expect("each has its checks").1;
+    GateFile::parse_unvalidated(text).expect("the checks can be read")
 }

@@ -2,34 +2,34 @@
 //! `squall list faults`.
 //!
 //! No fault is hard-coded here. The requirements come from the same sources that a run consults:
-//! the fault's [`Mechanism`] and cgroup controller, the catalogue of `squall doctor`, and
-//! [`Abilities::refuses`] for link faults.
+//! the fault's [`FaultMechanism`] and cgroup controller, the catalogue of `squall doctor`, and
+//! [`ShapingCapabilities::unsupported_reason`] for link faults.
 
-use squall_nemeses::link::Quality;
-use squall_nemeses::links::{Abilities, Shaping};
-use squall_nemeses::{Dice, FaultInfo, Mechanism, clock};
+use squall_nemeses::link_control::{Shaping, ShapingCapabilities};
+use squall_nemeses::link_quality::LinkQuality;
+use squall_nemeses::{FaultInfo, FaultMechanism, FaultRng, clock};
 
-use crate::doctor::{Feature, Need};
+use crate::doctor::{Feature, FeatureNeed};
 use crate::seed::generator;
 
 /// Number of faults generated per kind to cover its variants, such as bursty loss.
 const SAMPLES: usize = 64;
 
-/// Names of the features that determine the [`Abilities`] of the `kernel` network. Either variant
+/// Names of the features that determine the [`ShapingCapabilities`] of the `kernel` network. Either variant
 /// of iptables can serve as the packet filter.
 const KERNEL_FEATURES: [&str; 4] = ["netem", "NFQUEUE", "tbf", "iptables"];
 
 /// Returns the lines of requirements printed below a fault's description.
-pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
-    let machine = of_machine(info).unwrap_or_else(|| "nothing extra".into());
+pub(super) fn requirement_lines(info: &FaultInfo) -> Vec<String> {
+    let machine = machine_requirements(info).unwrap_or_else(|| "nothing extra".into());
     let abilities: Vec<String> = info.needs.iter().map(ToString::to_string).collect();
     let store = match abilities.is_empty() {
         true => "nothing".into(),
-        false => format!("a way to {}", listed(&abilities, "and")),
+        false => format!("a way to {}", join_list(&abilities, "and")),
     };
     let options = [
-        (info.is_by_domain(), "failure domains (`--topology`)"),
-        (info.is_of_balancer(), "a load balancer (`--lb`)"),
+        (info.targets_failure_domain(), "failure domains (`--topology`)"),
+        (info.targets_balancer(), "a load balancer (`--lb`)"),
         (info.needs_spares(), "spare nodes (`--spares`)"),
     ];
     let options = options.into_iter().filter(|(is_needed, _)| *is_needed);
@@ -40,68 +40,69 @@ pub(super) fn lines(info: &FaultInfo) -> Vec<String> {
 }
 
 /// Describes the machine features that a fault needs beyond the sandbox of every run.
-fn of_machine(info: &FaultInfo) -> Option<String> {
+fn machine_requirements(info: &FaultInfo) -> Option<String> {
     match info.mechanism {
-        Mechanism::Cuts => Some(to_cut_links()),
-        Mechanism::Links => Some(to_degrade_links(info)),
-        Mechanism::Clocks => {
+        FaultMechanism::Cuts => Some(partition_requirements()),
+        FaultMechanism::Links => Some(link_fault_requirements(info)),
+        FaultMechanism::Clocks => {
             Some(format!("an {} CPU and {}", clock::ARCHITECTURE, Feature::Ptrace.name()))
         }
-        Mechanism::Disks => Some("FUSE (/dev/fuse)".into()),
-        Mechanism::Balancer => Some("iptables with NAT".into()),
+        FaultMechanism::Disks => Some("FUSE (/dev/fuse)".into()),
+        FaultMechanism::Balancer => Some("iptables with NAT".into()),
         _ => info.controller().map(|it| format!("a cgroup with the {} controller", it.name())),
     }
 }
 
-fn to_cut_links() -> String {
-    let features = Feature::ALL.iter().filter(|feature| feature.need() == Need::OneForPartitions);
-    listed(&features.map(|feature| feature.name().to_owned()).collect::<Vec<_>>(), "or")
+fn partition_requirements() -> String {
+    let features =
+        Feature::ALL.iter().filter(|feature| feature.need() == FeatureNeed::OneForPartitions);
+    join_list(&features.map(|feature| feature.name().to_owned()).collect::<Vec<_>>(), "or")
 }
 
 /// Lists the alternative features that can inject a link fault: TUN for the `switch` network, which
 /// supports everything, or each minimal set with which the `kernel` network supports all variants.
-fn to_degrade_links(info: &FaultInfo) -> String {
-    let mut ways = vec!["TUN (/dev/net/tun)".to_owned()];
-    // With failure domains, the `kernel` network only cuts links: see `plan::only_cuts`.
-    if info.is_by_domain() {
-        return listed(&ways, "or");
+fn link_fault_requirements(info: &FaultInfo) -> String {
+    let mut alternatives = vec!["TUN (/dev/net/tun)".to_owned()];
+    // With failure domains, the `kernel` network only cuts links: see `plan::why_links_cannot_degrade`.
+    if info.targets_failure_domain() {
+        return join_list(&alternatives, "or");
     }
-    let qualities = qualities(info);
+    let qualities = sample_qualities(info);
     let is_enough = |set: &u8| {
-        let abilities = abilities(*set);
-        qualities.iter().all(|quality| abilities.refuses(quality).is_none())
+        let abilities = abilities_from_mask(*set);
+        qualities.iter().all(|quality| abilities.unsupported_reason(quality).is_none())
     };
     let enough: Vec<u8> = (0..1 << KERNEL_FEATURES.len()).filter(is_enough).collect();
     if enough.contains(&0) {
-        return to_cut_links();
+        return partition_requirements();
     }
     let is_smallest =
         |set: &&u8| !enough.iter().any(|other| other != *set && other & **set == *other);
     for set in enough.iter().filter(is_smallest) {
         let names = KERNEL_FEATURES.iter().enumerate().filter(|(bit, _)| set >> bit & 1 == 1);
-        ways.push(names.map(|(_, name)| *name).collect::<Vec<_>>().join(" with "));
+        alternatives.push(names.map(|(_, name)| *name).collect::<Vec<_>>().join(" with "));
     }
-    listed(&ways, "or")
+    join_list(&alternatives, "or")
 }
 
 /// Samples the link qualities that faults of this kind request.
-fn qualities(info: &FaultInfo) -> Vec<Quality> {
+fn sample_qualities(info: &FaultInfo) -> Vec<LinkQuality> {
     let nodes = ["n1", "n2", "n3"].map(String::from);
     let mut rng = generator(0, "list");
-    let mut dice = Dice::new(&nodes, &[], &mut rng);
-    (0..SAMPLES).filter_map(|_| (info.draw)(&mut dice).quality()).collect()
+    let mut fault_rng = FaultRng::new(&nodes, &[], &mut rng);
+    (0..SAMPLES).filter_map(|_| (info.draw)(&mut fault_rng).quality()).collect()
 }
 
 /// Returns the abilities of the `kernel` network, given a bit mask over [`KERNEL_FEATURES`].
-fn abilities(set: u8) -> Abilities {
+fn abilities_from_mask(mask: u8) -> ShapingCapabilities {
     let [no_netem, no_queue, no_buckets, no_filters] =
-        [0, 1, 2, 3].map(|bit| (set >> bit & 1 == 0).then(String::new));
+        [0, 1, 2, 3].map(|bit| (mask >> bit & 1 == 0).then(String::new));
     let shaping = if no_netem.is_none() { Shaping::Netem } else { Shaping::Emulated };
-    Abilities { shaping, no_netem, no_buckets, no_filters, no_queue }
+    ShapingCapabilities { shaping, no_netem, no_buckets, no_filters, no_queue }
 }
 
 /// Joins items into a list such as `a, b or c`.
-fn listed(items: &[String], conjunction: &str) -> String {
+fn join_list(items: &[String], conjunction: &str) -> String {
     match items {
         [first @ .., last] if !first.is_empty() => {
             format!("{} {conjunction} {last}", first.join(", "))
@@ -135,14 +136,14 @@ mod tests {
             ("lb-flush", "iptables with NAT"),
             ("kill", "nothing extra"),
         ] {
-            let lines = lines(fault_info(kind).unwrap());
+            let lines = requirement_lines(fault_info(kind).unwrap());
             assert_eq!(lines[0], format!("needs from the machine: {needed}"), "{kind}");
         }
     }
 
     #[test]
     fn a_fault_names_what_it_needs_from_the_store_and_the_run() {
-        let others = |kind| lines(fault_info(kind).unwrap()).split_off(1);
+        let others = |kind| requirement_lines(fault_info(kind).unwrap()).split_off(1);
         assert_eq!(others("delay"), ["needs from the store: nothing"]);
         assert_eq!(others("kill"), ["needs from the store: a way to kill nodes and restart nodes"]);
         assert_eq!(
@@ -157,15 +158,15 @@ mod tests {
     /// A fault kind without a link quality would be listed as if it only cut links.
     #[test]
     fn every_generated_link_fault_has_a_quality() {
-        let of_links = FAULTS.iter().filter(|info| info.mechanism == Mechanism::Links);
-        for info in of_links.filter(|info| !info.is_by_domain()) {
-            assert_eq!(qualities(info).len(), SAMPLES, "{}", info.name);
+        let of_links = FAULTS.iter().filter(|info| info.mechanism == FaultMechanism::Links);
+        for info in of_links.filter(|info| !info.targets_failure_domain()) {
+            assert_eq!(sample_qualities(info).len(), SAMPLES, "{}", info.name);
         }
     }
 
     #[test]
     fn only_names_and_headings_start_at_the_margin() {
-        let text = super::super::faults();
+        let text = super::super::list_faults();
         let (kinds, _) = text.split_once("\nprofiles (").unwrap();
         let at_margin = kinds.lines().filter(|line| !line.is_empty() && !line.starts_with(' '));
         let names: Vec<&str> = at_margin.filter_map(|line| line.split(' ').next()).collect();

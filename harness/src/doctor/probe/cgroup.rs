@@ -11,25 +11,28 @@ use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use squall_nemeses::limits::place::places;
+use squall_nemeses::limits::location::mounted_hierarchies;
 
-use super::{Failure, Step, process};
+use super::{ProbeFailure, StepContext, process};
 
 /// The kernel releases a cgroup only shortly after its last process has been reaped.
-const REMOVED_WITHIN: Duration = Duration::from_millis(500);
+const REMOVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 const GROUP_PREFIX: &str = "squall-doctor-";
 
-pub(super) fn v1() -> Result<String, Failure> {
-    let places = places(false)?;
-    if places.is_empty() {
-        return Err(Failure::absent("a mounted cgroup v1 hierarchy"));
+pub(super) fn probe_v1() -> Result<String, ProbeFailure> {
+    let hierarchies = mounted_hierarchies(false)?;
+    if hierarchies.is_empty() {
+        return Err(ProbeFailure::missing("a mounted cgroup v1 hierarchy"));
     }
-    let tried: Vec<_> = places.iter().map(|place| (place, try_place(&place.folder))).collect();
+    let tried: Vec<_> = hierarchies
+        .iter()
+        .map(|hierarchy| (hierarchy, probe_hierarchy(&hierarchy.folder)))
+        .collect();
     let working: Vec<_> = tried
         .iter()
         .filter(|(_, result)| result.is_ok())
-        .map(|(place, _)| place.controllers.as_str())
+        .map(|(hierarchy, _)| hierarchy.controllers.as_str())
         .collect();
     match tried.iter().find_map(|(_, result)| result.as_ref().err()) {
         Some(failure) if working.is_empty() => Err(failure.clone()),
@@ -37,14 +40,14 @@ pub(super) fn v1() -> Result<String, Failure> {
     }
 }
 
-pub(super) fn v2() -> Result<String, Failure> {
-    let places = places(true)?;
-    let Some(place) = places.first() else {
-        return Err(Failure::absent("a mounted cgroup v2 hierarchy"));
+pub(super) fn probe_v2() -> Result<String, ProbeFailure> {
+    let hierarchies = mounted_hierarchies(true)?;
+    let Some(hierarchy) = hierarchies.first() else {
+        return Err(ProbeFailure::missing("a mounted cgroup v2 hierarchy"));
     };
-    try_place(&place.folder)?;
-    let controllers = fs::read_to_string(place.folder.join("cgroup.controllers"))
-        .step("cannot read cgroup.controllers")?;
+    probe_hierarchy(&hierarchy.folder)?;
+    let controllers = fs::read_to_string(hierarchy.folder.join("cgroup.controllers"))
+        .in_step("cannot read cgroup.controllers")?;
     let controllers = controllers.trim();
     Ok(if controllers.is_empty() {
         "no cgroup controllers are available, so cgroups can only freeze and kill processes"
@@ -55,32 +58,33 @@ pub(super) fn v2() -> Result<String, Failure> {
 }
 
 /// Removes any cgroups that the probe process `pid` left behind, in every hierarchy.
-pub(in crate::doctor) fn sweep(pid: u32) {
+pub(in crate::doctor) fn remove_probe_cgroups(pid: u32) {
     for v2 in [false, true] {
-        for place in places(v2).unwrap_or_default() {
-            let folder = group(&place.folder, pid);
-            if folder.exists() {
-                let _ = remove(&folder);
+        for hierarchy in mounted_hierarchies(v2).unwrap_or_default() {
+            let dir = probe_cgroup_path(&hierarchy.folder, pid);
+            if dir.exists() {
+                let _ = remove_cgroup(&dir);
             }
         }
     }
 }
 
-fn group(folder: &Path, pid: u32) -> PathBuf {
-    folder.join(format!("{GROUP_PREFIX}{pid}"))
+fn probe_cgroup_path(dir: &Path, pid: u32) -> PathBuf {
+    dir.join(format!("{GROUP_PREFIX}{pid}"))
 }
 
-fn try_place(folder: &Path) -> Result<(), Failure> {
-    let group = group(folder, std::process::id());
-    remove_of_the_dead(folder);
-    fs::create_dir(&group).step(&format!("cannot create a cgroup in {}", folder.display()))?;
-    let joined = join(&group);
-    let removed = remove(&group).step(&format!("cannot remove the cgroup {}", group.display()));
+fn probe_hierarchy(dir: &Path) -> Result<(), ProbeFailure> {
+    let group = probe_cgroup_path(dir, std::process::id());
+    remove_stale_cgroups(dir);
+    fs::create_dir(&group).in_step(&format!("cannot create a cgroup in {}", dir.display()))?;
+    let joined = move_helper_into(&group);
+    let removed =
+        remove_cgroup(&group).in_step(&format!("cannot remove the cgroup {}", group.display()));
     joined.and(removed)
 }
 
-fn remove_of_the_dead(folder: &Path) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+fn remove_stale_cgroups(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let pid = name
             .to_str()
@@ -95,18 +99,18 @@ fn remove_of_the_dead(folder: &Path) {
 
 /// Moves a helper process into the cgroup. Unlike creating the directory, this requires a delegated
 /// subtree.
-fn join(group: &Path) -> Result<(), Failure> {
-    let sleeper = process::start_sleeper()?;
-    let joined = inherit_cpus(group)
+fn move_helper_into(group: &Path) -> Result<(), ProbeFailure> {
+    let sleeper = process::spawn_sleeper()?;
+    let joined = inherit_cpuset(group)
         .and_then(|()| fs::write(group.join("cgroup.procs"), sleeper.pid().to_string()))
-        .step(&format!("cannot move a process into {}", group.display()));
+        .in_step(&format!("cannot move a process into {}", group.display()));
     let _ = kill(sleeper.pid(), Signal::SIGKILL);
     sleeper.wait()?;
     joined
 }
 
 /// Copies the parent's CPUs and memory nodes; a v1 cpuset accepts no process without them.
-fn inherit_cpus(group: &Path) -> std::io::Result<()> {
+fn inherit_cpuset(group: &Path) -> std::io::Result<()> {
     for file in ["cpuset.cpus", "cpuset.mems"] {
         let (own, parent) = (group.join(file), group.with_file_name(file));
         if own.exists() && fs::read_to_string(&own)?.trim().is_empty() && parent.exists() {
@@ -116,13 +120,13 @@ fn inherit_cpus(group: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn remove(group: &Path) -> std::io::Result<()> {
+fn remove_cgroup(group: &Path) -> std::io::Result<()> {
     let started = Instant::now();
     loop {
         match fs::remove_dir(group) {
             Err(error)
                 if error.raw_os_error() == Some(Errno::EBUSY as i32)
-                    && started.elapsed() < REMOVED_WITHIN =>
+                    && started.elapsed() < REMOVE_TIMEOUT =>
             {
                 std::thread::yield_now()
             }

@@ -8,37 +8,37 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::CloneFlags;
 use squall_nemeses::disk;
 
-use super::{Failure, Step, enter};
+use super::{ProbeFailure, StepContext, namespaces};
 
 /// Mount point for the probes. It exists on every host, and only this process sees the mounts.
-pub(super) const PLACE: &str = "/tmp";
+pub(super) const MOUNT_POINT: &str = "/tmp";
 
-pub(super) fn private_mounts() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC)?;
-    mount(Some("/"), PLACE, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
-        .step("cannot create a bind mount")?;
-    nix::unistd::sethostname("squall-doctor").step("sethostname")?;
+pub(super) fn probe_private_mounts() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC)?;
+    mount(Some("/"), MOUNT_POINT, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
+        .in_step("cannot create a bind mount")?;
+    nix::unistd::sethostname("squall-doctor").in_step("sethostname")?;
     Ok(String::new())
 }
 
-pub(super) fn tmpfs() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::empty())?;
+pub(super) fn probe_tmpfs() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::empty())?;
     mount_tmpfs()?;
-    fs::write(format!("{PLACE}/written"), "squall").step("cannot write to the tmpfs")?;
+    fs::write(format!("{MOUNT_POINT}/written"), "squall").in_step("cannot write to the tmpfs")?;
     Ok(String::new())
 }
 
-pub(super) fn read_only_tree() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::empty())?;
+pub(super) fn probe_read_only_tree() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::empty())?;
     // Add a submount that is certainly writable, to verify that the change is recursive.
     mount_tmpfs()?;
-    let file = format!("{PLACE}/written");
-    fs::write(&file, "squall").step("cannot write to the tmpfs")?;
-    set_read_only_recursively().step("cannot make all mounts read-only with mount_setattr")?;
+    let file = format!("{MOUNT_POINT}/written");
+    fs::write(&file, "squall").in_step("cannot write to the tmpfs")?;
+    set_read_only_recursively().in_step("cannot make all mounts read-only with mount_setattr")?;
     match fs::write(&file, "again") {
         Err(error) if error.raw_os_error() == Some(Errno::EROFS as i32) => Ok(String::new()),
-        Err(error) => Err(Failure::io("test write to a read-only mount", &error)),
-        Ok(()) => Err(Failure::said(
+        Err(error) => Err(ProbeFailure::from_io("test write to a read-only mount", &error)),
+        Ok(()) => Err(ProbeFailure::from_message(
             "test write to a read-only mount",
             "the write unexpectedly succeeded",
         )),
@@ -47,36 +47,36 @@ pub(super) fn read_only_tree() -> Result<String, Failure> {
 
 /// Mounts and unmounts FUSE without a server. The mount does not block, because the kernel only
 /// queues its first request.
-pub(super) fn fuse() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::empty())?;
+pub(super) fn probe_fuse() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::empty())?;
     let device = OpenOptions::new()
         .read(true)
         .write(true)
         .open("/dev/fuse")
-        .map_err(|error| device_failure("/dev/fuse", &error))?;
-    disk::mount(&device.into(), Path::new(PLACE))?;
-    disk::unmount(Path::new(PLACE))?;
+        .map_err(|error| device_open_failure("/dev/fuse", &error))?;
+    disk::mount(&device.into(), Path::new(MOUNT_POINT))?;
+    disk::unmount(Path::new(MOUNT_POINT))?;
     Ok(String::new())
 }
 
 /// Classifies an error from opening a device file as missing (`NotFound`) or refused.
-pub(super) fn device_failure(path: &str, error: &std::io::Error) -> Failure {
+pub(super) fn device_open_failure(path: &str, error: &std::io::Error) -> ProbeFailure {
     if error.kind() == std::io::ErrorKind::NotFound {
-        Failure::absent(path)
+        ProbeFailure::missing(path)
     } else {
-        Failure::io(format!("cannot open {path}"), error)
+        ProbeFailure::from_io(format!("cannot open {path}"), error)
     }
 }
 
-pub(super) fn mount_tmpfs() -> Result<(), Failure> {
+pub(super) fn mount_tmpfs() -> Result<(), ProbeFailure> {
     mount(
         Some("tmpfs"),
-        PLACE,
+        MOUNT_POINT,
         Some("tmpfs"),
         MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
         Some("size=1m"),
     )
-    .step("cannot mount a tmpfs")
+    .in_step("cannot mount a tmpfs")
 }
 
 /// Makes every mount under / read-only for this mount namespace (mount_setattr(2), Linux 5.12).

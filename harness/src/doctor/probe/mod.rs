@@ -4,26 +4,26 @@
 //! runs exactly one probe and then exits.
 
 mod cgroup;
-mod enter;
 mod filesystem;
 mod fork;
+mod namespaces;
 mod network;
 mod partition;
 mod process;
 mod program;
 mod shaping;
 
-pub(super) use cgroup::sweep;
-pub(super) use process::MOUNT_PROC;
+pub(super) use cgroup::remove_probe_cgroups;
+pub(super) use process::MOUNT_PROC_STEP;
 
 use std::fmt;
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
-use squall_nemeses::links::BackEnd;
+use squall_nemeses::link_control::BackEnd;
 
-use super::mechanism::Feature;
+use super::feature::Feature;
 
 /// Result of a probe, which the probe process prints to stdout as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,14 +35,14 @@ pub enum ProbeOutcome {
         detail: String,
     },
     /// The feature could not be used.
-    Fails(Failure),
+    Fails(ProbeFailure),
 }
 
 /// The step at which a probe failed, and the error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct ProbeFailure {
     /// Category of the failure.
-    pub stage: Stage,
+    pub stage: ProbeFailureKind,
     /// The step that failed, such as `mount tmpfs`. For [`ProbeFailureKind::Absent`], the missing
     /// program or file.
     pub step: String,
@@ -55,7 +55,7 @@ pub struct Failure {
 /// Category of a probe failure, which determines the remedies that can help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Stage {
+pub enum ProbeFailureKind {
     /// The namespaces in which the feature is tested could not be created.
     Enter,
     /// The kernel or a program refused the feature itself.
@@ -68,10 +68,10 @@ pub enum Stage {
     NoAnswer,
 }
 
-impl Failure {
-    pub(super) fn refused(step: impl Into<String>, errno: Errno) -> Failure {
-        Failure {
-            stage: Stage::Refused,
+impl ProbeFailure {
+    pub(super) fn from_errno(step: impl Into<String>, errno: Errno) -> ProbeFailure {
+        ProbeFailure {
+            stage: ProbeFailureKind::Refused,
             step: step.into(),
             errno: Some(errno as i32),
             said: String::new(),
@@ -79,28 +79,41 @@ impl Failure {
     }
 
     /// Creates a failure without an errno: the step had no effect, or a program printed an error.
-    pub(super) fn said(step: impl Into<String>, said: impl Into<String>) -> Failure {
-        Failure { stage: Stage::Refused, step: step.into(), errno: None, said: said.into() }
+    pub(super) fn from_message(
+        step: impl Into<String>,
+        message: impl Into<String>,
+    ) -> ProbeFailure {
+        ProbeFailure {
+            stage: ProbeFailureKind::Refused,
+            step: step.into(),
+            errno: None,
+            said: message.into(),
+        }
     }
 
     /// Creates a failure for a missing program or file.
-    pub(super) fn absent(thing: impl Into<String>) -> Failure {
-        Failure { stage: Stage::Absent, step: thing.into(), errno: None, said: String::new() }
+    pub(super) fn missing(name: impl Into<String>) -> ProbeFailure {
+        ProbeFailure {
+            stage: ProbeFailureKind::Absent,
+            step: name.into(),
+            errno: None,
+            said: String::new(),
+        }
     }
 
-    pub(super) fn io(step: impl Into<String>, error: &std::io::Error) -> Failure {
+    pub(super) fn from_io(step: impl Into<String>, error: &std::io::Error) -> ProbeFailure {
         let errno = error.raw_os_error();
-        let said = if errno.is_some() { String::new() } else { error.to_string() };
-        Failure { stage: Stage::Refused, step: step.into(), errno, said }
+        let message = if errno.is_some() { String::new() } else { error.to_string() };
+        ProbeFailure { stage: ProbeFailureKind::Refused, step: step.into(), errno, said: message }
     }
 
-    fn while_entering(mut self) -> Failure {
-        self.stage = Stage::Enter;
+    fn during_sandbox_setup(mut self) -> ProbeFailure {
+        self.stage = ProbeFailureKind::Enter;
         self
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ProbeFailure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.step)?;
         if let Some(errno) = self.errno {
@@ -109,76 +122,77 @@ impl fmt::Display for Failure {
         if !self.said.is_empty() {
             write!(formatter, ": {}", self.said)?;
         }
-        if self.stage == Stage::Absent {
+        if self.stage == ProbeFailureKind::Absent {
             formatter.write_str(" is missing")?;
         }
         Ok(())
     }
 }
 
-impl From<squall_nemeses::Error> for Failure {
-    fn from(error: squall_nemeses::Error) -> Failure {
+impl From<squall_nemeses::Error> for ProbeFailure {
+    fn from(error: squall_nemeses::Error) -> ProbeFailure {
         match error {
-            squall_nemeses::Error::System { what, source } => Failure::io(what, &source),
-            squall_nemeses::Error::Refused { what, source, text } => {
-                Failure { said: text.unwrap_or_default(), ..Failure::io(what, &source) }
-            }
-            other => Failure::said("netlink", other.to_string()),
+            squall_nemeses::Error::System { what, source } => ProbeFailure::from_io(what, &source),
+            squall_nemeses::Error::Refused { what, source, text } => ProbeFailure {
+                said: text.unwrap_or_default(),
+                ..ProbeFailure::from_io(what, &source)
+            },
+            other => ProbeFailure::from_message("netlink", other.to_string()),
         }
     }
 }
 
 /// Converts the error of a system call into a `ProbeFailure` that names the failed step.
-trait Step<T> {
-    fn step(self, step: &str) -> Result<T, Failure>;
+trait StepContext<T> {
+    fn in_step(self, step: &str) -> Result<T, ProbeFailure>;
 }
 
-impl<T> Step<T> for nix::Result<T> {
-    fn step(self, step: &str) -> Result<T, Failure> {
-        self.map_err(|errno| Failure::refused(step, errno))
+impl<T> StepContext<T> for nix::Result<T> {
+    fn in_step(self, step: &str) -> Result<T, ProbeFailure> {
+        self.map_err(|errno| ProbeFailure::from_errno(step, errno))
     }
 }
 
-impl<T> Step<T> for rustix::io::Result<T> {
-    fn step(self, step: &str) -> Result<T, Failure> {
-        self.map_err(|errno| Failure::refused(step, Errno::from_raw(errno.raw_os_error())))
+impl<T> StepContext<T> for rustix::io::Result<T> {
+    fn in_step(self, step: &str) -> Result<T, ProbeFailure> {
+        self.map_err(|errno| ProbeFailure::from_errno(step, Errno::from_raw(errno.raw_os_error())))
     }
 }
 
-impl<T> Step<T> for std::io::Result<T> {
-    fn step(self, step: &str) -> Result<T, Failure> {
-        self.map_err(|error| Failure::io(step, &error))
+impl<T> StepContext<T> for std::io::Result<T> {
+    fn in_step(self, step: &str) -> Result<T, ProbeFailure> {
+        self.map_err(|error| ProbeFailure::from_io(step, &error))
     }
 }
 
 /// Longer than any parent's time limit. Ends a probe whose parent was killed before the probe could
 /// set its parent-death signal.
-const LONGEST_LIFE_S: u32 = 20;
+const PROBE_ALARM_S: u32 = 20;
 
 /// Name of the probe that prints the link faults that the kernel supports, as
-/// [`squall_nemeses::links::Abilities`] in JSON. It does not appear in the report.
-pub(super) const LINKS: &str = "links";
+/// [`squall_nemeses::links::ShapingCapabilities`] in JSON. It does not appear in the report.
+pub(super) const LINKS_PROBE: &str = "links";
 
 /// Name of the helper probe that prints its monotonic clock, to verify a clock offset.
-const MONOTONIC: &str = "monotonic";
+const MONOTONIC_PROBE: &str = "monotonic";
 
 /// Name of the helper probe that prints its wall clock, to verify a clock offset.
-const WALL_CLOCK: &str = "wall-clock";
+const WALL_CLOCK_PROBE: &str = "wall-clock";
 
 /// Runs the probe called `name` **in this process**, which must be single-threaded and exit right
 /// afterwards, since the probe may change its namespaces. An unknown name yields a failure.
 pub fn run_probe(name: &str) -> ProbeOutcome {
-    let mechanism = Feature::from_name(name);
-    let work: &dyn Fn() -> Result<String, Failure> = match (mechanism, name) {
-        (Some(mechanism), _) => &move || probe(mechanism),
-        (None, LINKS) => &partition::links,
-        (None, MONOTONIC) => &process::monotonic,
-        (None, WALL_CLOCK) => &process::wall_clock,
-        (None, _) => return ProbeOutcome::Fails(Failure::absent(format!("probe `{name}`"))),
+    let feature = Feature::from_name(name);
+    let work: &dyn Fn() -> Result<String, ProbeFailure> = match (feature, name) {
+        (Some(feature), _) => &move || probe_feature(feature),
+        (None, LINKS_PROBE) => &partition::probe_link_faults,
+        (None, MONOTONIC_PROBE) => &process::report_monotonic_clock,
+        (None, WALL_CLOCK_PROBE) => &process::report_wall_clock,
+        (None, _) => return ProbeOutcome::Fails(ProbeFailure::missing(format!("probe `{name}`"))),
     };
-    nix::unistd::alarm::set(LONGEST_LIFE_S);
+    nix::unistd::alarm::set(PROBE_ALARM_S);
     // A cgroup probe must clean up, so it is left to finish even if its parent dies.
-    if !matches!(mechanism, Some(Feature::CgroupV1 | Feature::CgroupV2)) {
+    if !matches!(feature, Some(Feature::CgroupV1 | Feature::CgroupV2)) {
         // Best effort: a credential change clears the parent-death signal; the alarm is the
         // backstop.
         let _ = nix::sys::prctl::set_pdeathsig(Signal::SIGKILL);
@@ -189,37 +203,37 @@ pub fn run_probe(name: &str) -> ProbeOutcome {
     }
 }
 
-fn probe(mechanism: Feature) -> Result<String, Failure> {
-    match mechanism {
-        Feature::UserNamespace => enter::user_namespace_and_mount(),
-        Feature::PlainNamespaces => enter::plain_namespaces(),
-        Feature::PrivateMounts => filesystem::private_mounts(),
-        Feature::ReadOnlyTree => filesystem::read_only_tree(),
-        Feature::Tmpfs => filesystem::tmpfs(),
-        Feature::PidNamespace => process::pid_namespace(),
-        Feature::NetworkNamespace => network::network_namespace(),
-        Feature::Veth => network::veth(),
-        Feature::Forwarding => network::forwarding(),
-        Feature::Pidfd => process::pidfd(),
-        Feature::IptablesLegacy => partition::cuts(BackEnd::IptablesLegacy),
-        Feature::IptablesNft => partition::cuts(BackEnd::IptablesNft),
-        Feature::Nftables => partition::cuts(BackEnd::Nftables),
-        Feature::PolicyRules => partition::cuts(BackEnd::PolicyRules),
-        Feature::Nat => partition::nat(),
-        Feature::Vxlan => network::vxlan(),
-        Feature::Nfqueue => partition::nfqueue(),
-        Feature::Tun => network::tun(),
-        Feature::Netem => shaping::netem(),
-        Feature::Tbf => shaping::tbf(),
-        Feature::Htb => shaping::htb(),
-        Feature::Clsact => shaping::clsact(),
-        Feature::Fuse => filesystem::fuse(),
-        Feature::Ptrace => process::ptrace(),
-        Feature::TimeNamespace => process::time_namespace(),
-        Feature::OtherUsers => enter::other_users(),
-        Feature::CgroupV1 => cgroup::v1(),
-        Feature::CgroupV2 => cgroup::v2(),
-        Feature::UserModeLinux => program::user_mode_linux(),
-        Feature::Etcd => program::etcd(),
+fn probe_feature(feature: Feature) -> Result<String, ProbeFailure> {
+    match feature {
+        Feature::UserNamespace => namespaces::probe_user_namespace(),
+        Feature::PlainNamespaces => namespaces::probe_plain_namespaces(),
+        Feature::PrivateMounts => filesystem::probe_private_mounts(),
+        Feature::ReadOnlyTree => filesystem::probe_read_only_tree(),
+        Feature::Tmpfs => filesystem::probe_tmpfs(),
+        Feature::PidNamespace => process::probe_pid_namespace(),
+        Feature::NetworkNamespace => network::probe_network_namespace(),
+        Feature::Veth => network::probe_veth(),
+        Feature::Forwarding => network::probe_forwarding(),
+        Feature::Pidfd => process::probe_pidfd(),
+        Feature::IptablesLegacy => partition::probe_back_end(BackEnd::IptablesLegacy),
+        Feature::IptablesNft => partition::probe_back_end(BackEnd::IptablesNft),
+        Feature::Nftables => partition::probe_back_end(BackEnd::Nftables),
+        Feature::PolicyRules => partition::probe_back_end(BackEnd::PolicyRules),
+        Feature::Nat => partition::probe_nat(),
+        Feature::Vxlan => network::probe_vxlan(),
+        Feature::Nfqueue => partition::probe_nfqueue(),
+        Feature::Tun => network::probe_tun(),
+        Feature::Netem => shaping::probe_netem(),
+        Feature::Tbf => shaping::probe_tbf(),
+        Feature::Htb => shaping::probe_htb(),
+        Feature::Clsact => shaping::probe_clsact(),
+        Feature::Fuse => filesystem::probe_fuse(),
+        Feature::Ptrace => process::probe_ptrace(),
+        Feature::TimeNamespace => process::probe_time_namespace(),
+        Feature::OtherUsers => namespaces::probe_other_users(),
+        Feature::CgroupV1 => cgroup::probe_v1(),
+        Feature::CgroupV2 => cgroup::probe_v2(),
+        Feature::UserModeLinux => program::probe_user_mode_linux(),
+        Feature::Etcd => program::probe_etcd(),
     }
 }

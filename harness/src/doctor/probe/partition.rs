@@ -8,91 +8,99 @@ use std::process::{Command, Stdio};
 use nix::mount::{MsFlags, mount};
 use nix::sched::CloneFlags;
 use squall_checker::sorting;
-use squall_nemeses::balancer::{Balancer, BalancerTrouble, Setup};
-use squall_nemeses::links::{BackEnd, Links};
-use squall_nemeses::netlink::Netlink;
-use squall_nemeses::netlink::wire::Message;
-use squall_nemeses::{netns, program_folders};
+use squall_nemeses::balancer::{BalancerConfig, BalancerFaultState, LoadBalancer};
+use squall_nemeses::link_control::{BackEnd, LinkController};
+use squall_nemeses::netlink::NetlinkSocket;
+use squall_nemeses::netlink::wire::NetlinkMessage;
+use squall_nemeses::{netns, program_directories};
 
-use super::program::{base_name, find, said};
-use super::{Failure, Step, enter, fork, process};
+use super::program::{base_name, failure_message, find_executable};
+use super::{ProbeFailure, StepContext, fork, namespaces, process};
 use crate::codec;
 
 /// Opens the back end in a private network namespace, which adds, lists and removes a test rule.
-pub(super) fn cuts(back_end: BackEnd) -> Result<String, Failure> {
-    as_in_a_run(|| match Links::open(netns::own_namespace()?, Some(back_end), &program_folders()) {
-        Ok(_) => Ok(String::new()),
-        Err(error) => Err(unusable(back_end, &error.to_string())),
+pub(super) fn probe_back_end(back_end: BackEnd) -> Result<String, ProbeFailure> {
+    in_network_sandbox(|| {
+        match LinkController::open(netns::own_namespace()?, Some(back_end), &program_directories())
+        {
+            Ok(_) => Ok(String::new()),
+            Err(error) => Err(back_end_failure(back_end, &error.to_string())),
+        }
     })
 }
 
 /// Returns, as JSON, the link faults other than partitions that the kernel supports.
-pub(super) fn links() -> Result<String, Failure> {
-    as_in_a_run(|| {
-        let mut links = Links::open(netns::own_namespace()?, None, &program_folders())?;
-        let abilities = links.shape(&[], None, 0)?;
-        Ok(codec::json(abilities))
+pub(super) fn probe_link_faults() -> Result<String, ProbeFailure> {
+    in_network_sandbox(|| {
+        let mut links =
+            LinkController::open(netns::own_namespace()?, None, &program_directories())?;
+        let abilities = links.enable_shaping(&[], None, 0)?;
+        Ok(codec::to_json(abilities))
     })
 }
 
 /// Sets up a load balancer for a dummy node, flushes its conntrack table and exhausts its ports.
-pub(super) fn nat() -> Result<String, Failure> {
-    as_in_a_run(|| {
-        let setup = Setup {
+pub(super) fn probe_nat() -> Result<String, ProbeFailure> {
+    in_network_sandbox(|| {
+        let setup = BalancerConfig {
             router: netns::own_namespace()?,
             // An address range reserved for documentation (RFC 5737).
             address: Ipv4Addr::new(192, 0, 2, 1),
             port: 7000,
-            nodes: sorting::map([("n1".into(), Ipv4Addr::new(192, 0, 2, 2))]),
+            nodes: sorting::collect_map([("n1".into(), Ipv4Addr::new(192, 0, 2, 2))]),
         };
         let balance = || -> squall_nemeses::Result<()> {
-            let all = BalancerTrouble { flushes: 1, no_ports: true };
-            let balancer = Balancer::open(setup, &program_folders())?;
-            balancer.apply(all)?;
-            balancer.apply(BalancerTrouble::default()).map(drop)
+            let all_faults = BalancerFaultState { flushes: 1, no_ports: true };
+            let balancer = LoadBalancer::open(setup, &program_directories())?;
+            balancer.apply(all_faults)?;
+            balancer.apply(BalancerFaultState::default()).map(drop)
         };
         balance().map_err(|error| {
-            Failure::said("cannot set up NAT load balancing", error.to_string())
+            ProbeFailure::from_message("cannot set up NAT load balancing", error.to_string())
         })?;
         Ok(String::new())
     })
 }
 
 /// Converts the part of `error` that concerns `back_end` into a probe failure.
-fn unusable(back_end: BackEnd, error: &str) -> Failure {
+fn back_end_failure(back_end: BackEnd, error: &str) -> ProbeFailure {
     let reason = error.rsplit_once(&format!("{back_end}: ")).map_or(error, |(_, reason)| reason);
     if reason.ends_with("is not installed") {
-        return Failure::absent(format!("{back_end}-restore"));
+        return ProbeFailure::missing(format!("{back_end}-restore"));
     }
-    Failure::said("cannot cut a link", reason)
+    ProbeFailure::from_message("cannot cut a link", reason)
 }
 
 const QUEUE_RULES: &str =
     "*filter\n:SQUALL-DOCTOR - [0:0]\n-A SQUALL-DOCTOR -j NFQUEUE --queue-num 0\nCOMMIT\n";
 
 /// Loads a rule that sends packets to netfilter queue 0 and binds a socket to that queue.
-pub(super) fn nfqueue() -> Result<String, Failure> {
-    let program = find("iptables-legacy-restore").or_else(|_| find("iptables-nft-restore"))?;
-    as_in_a_run(|| {
-        load(&program, QUEUE_RULES)?;
-        Netlink::open_netfilter()?.request("bind a socket to queue 0", bind_queue())?;
+pub(super) fn probe_nfqueue() -> Result<String, ProbeFailure> {
+    let program = find_executable("iptables-legacy-restore")
+        .or_else(|_| find_executable("iptables-nft-restore"))?;
+    in_network_sandbox(|| {
+        load_iptables_rules(&program, QUEUE_RULES)?;
+        NetlinkSocket::open_netfilter()?
+            .request("bind a socket to queue 0", bind_queue_message())?;
         Ok(format!("using {}", base_name(&program)))
     })
 }
 
 /// Runs `work` in new network and pid namespaces, with a new /proc (for sysctls) and a private /run
 /// (for the lock file of iptables-legacy).
-fn as_in_a_run(work: impl FnOnce() -> Result<String, Failure>) -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWPID)?;
-    fork::run(|| {
+fn in_network_sandbox(
+    work: impl FnOnce() -> Result<String, ProbeFailure>,
+) -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWPID)?;
+    fork::run_in_child(|| {
         process::mount_proc()?;
         mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("size=1m"))
-            .step("cannot mount a tmpfs on /run")?;
+            .in_step("cannot mount a tmpfs on /run")?;
         work()
     })
 }
 
-fn load(program: &Path, rules: &str) -> Result<(), Failure> {
+fn load_iptables_rules(program: &Path, rules: &str) -> Result<(), ProbeFailure> {
     let step = format!("cannot load a rule with {}", base_name(program));
     let mut child = Command::new(program)
         .arg("--noflush")
@@ -100,46 +108,55 @@ fn load(program: &Path, rules: &str) -> Result<(), Failure> {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .step(&format!("cannot run {}", program.display()))?;
+        .in_step(&format!("cannot run {}", program.display()))?;
     let mut stdin = child.stdin.take().expect("stdin was asked to be a pipe");
     // Ignore a broken pipe: if the program exits early, its own error message is more useful.
     let _ = stdin.write_all(rules.as_bytes());
     drop(stdin);
-    let output = child.wait_with_output().step(&step)?;
-    if output.status.success() { Ok(()) } else { Err(Failure::said(step, said(&output))) }
+    let output = child.wait_with_output().in_step(&step)?;
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(ProbeFailure::from_message(step, failure_message(&output)))
+    }
 }
 
 // Constants from linux/netfilter/nfnetlink_queue.h.
-const SUBSYSTEM: u16 = 3;
-const CONFIGURE: u16 = 2;
-const COMMAND: u16 = 1;
-const BIND: u8 = 1;
+const NFNL_SUBSYS_QUEUE: u16 = 3;
+const NFQNL_MSG_CONFIG: u16 = 2;
+const NFQA_CFG_CMD: u16 = 1;
+const NFQNL_CFG_CMD_BIND: u8 = 1;
 
-fn bind_queue() -> Message {
+fn bind_queue_message() -> NetlinkMessage {
     // struct nfgenmsg: family, version, resource id (the queue's number), all zero here.
-    Message::new(SUBSYSTEM << 8 | CONFIGURE, 0).fixed(&[0; 4]).attribute(COMMAND, &[BIND, 0, 0, 0])
+    NetlinkMessage::new(NFNL_SUBSYS_QUEUE << 8 | NFQNL_MSG_CONFIG, 0)
+        .fixed(&[0; 4])
+        .attribute(NFQA_CFG_CMD, &[NFQNL_CFG_CMD_BIND, 0, 0, 0])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::probe::Stage;
+    use crate::doctor::probe::ProbeFailureKind;
 
     #[test]
-    fn tells_a_missing_program_from_one_that_fails() {
+    fn distinguishes_a_missing_program_from_a_failing_one() {
         let prefix = "no method to cut links works here: iptables-nft: ";
-        let absent = unusable(
+        let absent = back_end_failure(
             BackEnd::IptablesNft,
             &format!("{prefix}the program `iptables-nft-restore` is not installed"),
         );
-        assert_eq!((absent.stage, absent.step.as_str()), (Stage::Absent, "iptables-nft-restore"));
-        let refused = unusable(
+        assert_eq!(
+            (absent.stage, absent.step.as_str()),
+            (ProbeFailureKind::Absent, "iptables-nft-restore")
+        );
+        let refused = back_end_failure(
             BackEnd::IptablesNft,
             &format!("{prefix}`/sbin/x` failed with exit status: 1: no chain"),
         );
         assert_eq!(
             (refused.stage, refused.said.as_str()),
-            (Stage::Refused, "`/sbin/x` failed with exit status: 1: no chain")
+            (ProbeFailureKind::Refused, "`/sbin/x` failed with exit status: 1: no chain")
         );
     }
 }

@@ -13,34 +13,36 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid, pause};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::PidfdFlags;
-use squall_nemeses::clock::{self, Page, Skew};
+use squall_nemeses::clock::{self, ClockPage, ClockSkew};
 
-use super::filesystem::{PLACE, mount_tmpfs};
-use super::fork::{self, Helper};
-use super::{Failure, MONOTONIC, ProbeOutcome, Step, WALL_CLOCK, enter};
+use super::filesystem::{MOUNT_POINT, mount_tmpfs};
+use super::fork::{self, ForkedHelper};
+use super::{
+    MONOTONIC_PROBE, ProbeFailure, ProbeOutcome, StepContext, WALL_CLOCK_PROBE, namespaces,
+};
 use crate::codec;
 use crate::sandbox::time;
 use crate::supervise::spawn_unblocked;
 
 /// A killed process exits within milliseconds, and the whole probe must finish in 3 s.
-const GONE_WITHIN: Duration = Duration::from_secs(1);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Clock offset to test with, far larger than any real delay between two clock readings.
-const SHIFT_S: i64 = 1000;
+const CLOCK_OFFSET_S: i64 = 1000;
 
 /// Allowed error in the measured clock offset; a probe runs for at most 20 s.
-const READ_WITHIN_S: u64 = 100;
+const OFFSET_TOLERANCE_S: u64 = 100;
 
 /// Name of the step, shared by several probes, that fails when a container masks parts of /proc.
-pub(in crate::doctor) const MOUNT_PROC: &str = "cannot mount /proc";
+pub(in crate::doctor) const MOUNT_PROC_STEP: &str = "cannot mount /proc";
 
-pub(super) fn pid_namespace() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::CLONE_NEWPID)?;
-    fork::run(|| {
+pub(super) fn probe_pid_namespace() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::CLONE_NEWPID)?;
+    fork::run_in_child(|| {
         mount_proc()?;
-        let own = fs::read_link("/proc/self").step("cannot read /proc/self")?;
+        let own = fs::read_link("/proc/self").in_step("cannot read /proc/self")?;
         if getpid().as_raw() != 1 || own.as_os_str() != "1" {
-            return Err(Failure::said(
+            return Err(ProbeFailure::from_message(
                 "the probe is not pid 1 in its namespace",
                 format!("pid {}, /proc/self -> {}", getpid(), own.display()),
             ));
@@ -50,27 +52,27 @@ pub(super) fn pid_namespace() -> Result<String, Failure> {
 }
 
 /// Mounts a /proc that shows the caller's pid namespace.
-pub(super) fn mount_proc() -> Result<(), Failure> {
+pub(super) fn mount_proc() -> Result<(), ProbeFailure> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>).step(MOUNT_PROC)
+    mount(Some("proc"), "/proc", Some("proc"), flags, None::<&str>).in_step(MOUNT_PROC_STEP)
 }
 
 /// Probes time namespaces. The child is spawned like a node's first process, because some kernels
 /// refuse other methods.
-pub(super) fn time_namespace() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::empty())?;
-    time::separate().step("unshare(NEWTIME)")?;
-    time::set_ahead(SHIFT_S.unsigned_abs()).step("cannot write timens_offsets")?;
+pub(super) fn probe_time_namespace() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::empty())?;
+    time::unshare_namespace().in_step("unshare(NEWTIME)")?;
+    time::set_ahead(CLOCK_OFFSET_S.unsigned_abs()).in_step("cannot write timens_offsets")?;
     let mut child = Command::new("/proc/self/exe");
-    child.args(["__probe", MONOTONIC]).stdin(Stdio::null()).stdout(Stdio::piped());
-    let child = time::spawn(&mut child).step("cannot start a process in a time namespace")?;
-    let said =
-        child.wait_with_output().step("cannot wait for a process in a time namespace")?.stdout;
-    is_ahead(&said, monotonic_s(), "cannot verify the shifted monotonic clock")
+    child.args(["__probe", MONOTONIC_PROBE]).stdin(Stdio::null()).stdout(Stdio::piped());
+    let child = time::spawn(&mut child).in_step("cannot start a process in a time namespace")?;
+    let output =
+        child.wait_with_output().in_step("cannot wait for a process in a time namespace")?.stdout;
+    check_clock_offset(&output, monotonic_s(), "cannot verify the shifted monotonic clock")
 }
 
 /// Returns the monotonic clock of this process in seconds, as text.
-pub(super) fn monotonic() -> Result<String, Failure> {
+pub(super) fn report_monotonic_clock() -> Result<String, ProbeFailure> {
     Ok(monotonic_s().to_string())
 }
 
@@ -78,8 +80,8 @@ fn monotonic_s() -> i64 {
     rustix::time::clock_gettime(rustix::time::ClockId::Monotonic).tv_sec
 }
 
-pub(super) fn pidfd() -> Result<String, Failure> {
-    let sleeper = start_sleeper()?;
+pub(super) fn probe_pidfd() -> Result<String, ProbeFailure> {
+    let sleeper = spawn_sleeper()?;
     let raw = rustix::process::Pid::from_raw(sleeper.pid().as_raw())
         .expect("a forked child's pid is positive");
     let done = kill_by_pidfd(raw);
@@ -91,25 +93,25 @@ pub(super) fn pidfd() -> Result<String, Failure> {
 }
 
 /// Forks a helper that sleeps until it is killed.
-pub(super) fn start_sleeper() -> Result<Helper, Failure> {
-    fork::start(|| {
+pub(super) fn spawn_sleeper() -> Result<ForkedHelper, ProbeFailure> {
+    fork::spawn(|| {
         loop {
             pause();
         }
     })
 }
 
-fn kill_by_pidfd(pid: rustix::process::Pid) -> Result<(), Failure> {
-    let pidfd = rustix::process::pidfd_open(pid, PidfdFlags::empty()).step("pidfd_open")?;
+fn kill_by_pidfd(pid: rustix::process::Pid) -> Result<(), ProbeFailure> {
+    let pidfd = rustix::process::pidfd_open(pid, PidfdFlags::empty()).in_step("pidfd_open")?;
     rustix::process::pidfd_send_signal(&pidfd, rustix::process::Signal::KILL)
-        .step("pidfd_send_signal")?;
-    let limit = Timespec { tv_sec: GONE_WITHIN.as_secs().cast_signed(), tv_nsec: 0 };
+        .in_step("pidfd_send_signal")?;
+    let limit = Timespec { tv_sec: EXIT_TIMEOUT.as_secs().cast_signed(), tv_nsec: 0 };
     let n_ready = poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&limit))
-        .step("cannot poll a pidfd")?;
+        .in_step("cannot poll a pidfd")?;
     if n_ready == 1 {
         Ok(())
     } else {
-        Err(Failure::said(
+        Err(ProbeFailure::from_message(
             "cannot poll a pidfd",
             "the pidfd of a killed process did not become readable within 1 s",
         ))
@@ -118,54 +120,57 @@ fn kill_by_pidfd(pid: rustix::process::Pid) -> Result<(), Failure> {
 
 /// Runs a traced program with a wall-clock offset, as for a node, and verifies the time it reads.
 /// Uses a pid namespace so that a tracee that stays stopped is killed with the namespace.
-pub(super) fn ptrace() -> Result<String, Failure> {
-    enter::sandbox(CloneFlags::CLONE_NEWPID)?;
-    fork::run(|| {
+pub(super) fn probe_ptrace() -> Result<String, ProbeFailure> {
+    namespaces::enter_sandbox(CloneFlags::CLONE_NEWPID)?;
+    fork::run_in_child(|| {
         mount_proc()?;
         mount_tmpfs()?;
-        read_moved_clock()
+        check_shifted_wall_clock()
     })
 }
 
-fn read_moved_clock() -> Result<String, Failure> {
-    let mut page = Page::create(&Path::new(PLACE).join("clock"))?;
-    page.set(&Skew { offset_ms: SHIFT_S * 1_000, ..Skew::default() })?;
+fn check_shifted_wall_clock() -> Result<String, ProbeFailure> {
+    let mut page = ClockPage::create(&Path::new(MOUNT_POINT).join("clock"))?;
+    page.set(&ClockSkew { offset_ms: CLOCK_OFFSET_S * 1_000, ..ClockSkew::default() })?;
     let mut reader = Command::new("/proc/self/exe");
-    reader.args(["__probe", WALL_CLOCK]).stdin(Stdio::null()).stdout(Stdio::piped());
-    let (mut reader, follower) = clock::spawn(&mut reader, page.path(), spawn_unblocked)?;
+    reader.args(["__probe", WALL_CLOCK_PROBE]).stdin(Stdio::null()).stdout(Stdio::piped());
+    let (mut reader, tracer) = clock::spawn(&mut reader, page.path(), spawn_unblocked)?;
     let pid = Pid::from_raw(reader.id().cast_signed());
     loop {
-        match waitpid(None, Some(WaitPidFlag::__WALL)).step("waitpid")? {
+        match waitpid(None, Some(WaitPidFlag::__WALL)).in_step("waitpid")? {
             WaitStatus::Exited(ended, _) | WaitStatus::Signaled(ended, ..) if ended == pid => break,
-            status => follower.heed(&status)?,
+            status => tracer.handle_wait_status(&status)?,
         }
     }
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     if let Some(stdout) = &mut reader.stdout {
-        stdout.read_to_end(&mut said).step("cannot read the output of a traced program")?;
+        stdout.read_to_end(&mut output).in_step("cannot read the output of a traced program")?;
     }
-    is_ahead(&said, wall_s(), "cannot verify the shifted wall clock")
+    check_clock_offset(&output, wall_clock_s(), "cannot verify the shifted wall clock")
 }
 
 /// Returns the wall clock of this process in seconds, as text.
-pub(super) fn wall_clock() -> Result<String, Failure> {
-    Ok(wall_s().to_string())
+pub(super) fn report_wall_clock() -> Result<String, ProbeFailure> {
+    Ok(wall_clock_s().to_string())
 }
 
-fn wall_s() -> i64 {
+fn wall_clock_s() -> i64 {
     rustix::time::clock_gettime(rustix::time::ClockId::Realtime).tv_sec
 }
 
 /// Checks that the clock reading in a child's `output` is `CLOCK_OFFSET_S` ahead of `true_s`,
 /// allowing for the delay between the two readings.
-fn is_ahead(said: &[u8], true_s: i64, step: &str) -> Result<String, Failure> {
-    let shown_s = match codec::from_bytes(said) {
+fn check_clock_offset(output: &[u8], true_s: i64, step: &str) -> Result<String, ProbeFailure> {
+    let reported_s = match codec::from_bytes(output) {
         Ok(ProbeOutcome::Works { detail }) => detail.parse::<i64>().ok(),
         _ => None,
     };
-    let ahead_s = shown_s.map_or(0, |shown_s| shown_s - true_s);
-    if ahead_s.abs_diff(SHIFT_S) < READ_WITHIN_S {
+    let ahead_s = reported_s.map_or(0, |reported_s| reported_s - true_s);
+    if ahead_s.abs_diff(CLOCK_OFFSET_S) < OFFSET_TOLERANCE_S {
         return Ok(String::new());
     }
-    Err(Failure::said(step, format!("the clock is {ahead_s} s ahead instead of {SHIFT_S} s")))
+    Err(ProbeFailure::from_message(
+        step,
+        format!("the clock is {ahead_s} s ahead instead of {CLOCK_OFFSET_S} s"),
+    ))
 }

@@ -7,47 +7,51 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use super::{Failure, Step};
+use super::{ProbeFailure, StepContext};
 
 /// Directories of system tools, which an ordinary user's PATH may omit (as on Debian).
-const SYSTEM_FOLDERS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
+const SYSTEM_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
 
 /// Maximum length of a program's error message in the report.
-const SAID_CHARS_MAX: usize = 300;
+const MESSAGE_CHARS_MAX: usize = 300;
 
-pub(super) fn user_mode_linux() -> Result<String, Failure> {
-    version(
-        find("linux.uml").or_else(|_| find("linux")).map_err(|_| Failure::absent("linux.uml"))?,
+pub(super) fn probe_user_mode_linux() -> Result<String, ProbeFailure> {
+    query_version(
+        find_executable("linux.uml")
+            .or_else(|_| find_executable("linux"))
+            .map_err(|_| ProbeFailure::missing("linux.uml"))?,
         "--version",
     )
 }
 
-pub(super) fn etcd() -> Result<String, Failure> {
-    version(find("etcd")?, "--version")
+pub(super) fn probe_etcd() -> Result<String, ProbeFailure> {
+    query_version(find_executable("etcd")?, "--version")
 }
 
-fn version(program: PathBuf, argument: &str) -> Result<String, Failure> {
-    let shown = program.display().to_string();
+fn query_version(program: PathBuf, argument: &str) -> Result<String, ProbeFailure> {
+    let path = program.display().to_string();
     let output = Command::new(&program)
         .arg(argument)
         .stdin(Stdio::null())
         .output()
-        .step(&format!("cannot run {shown}"))?;
+        .in_step(&format!("cannot run {path}"))?;
     if !output.status.success() {
-        return Err(Failure::said(format!("`{shown} {argument}` failed"), said(&output)));
+        return Err(ProbeFailure::from_message(
+            format!("`{path} {argument}` failed"),
+            failure_message(&output),
+        ));
     }
-    let first = clean(&output.stdout).lines().next().unwrap_or_default().to_owned();
-    Ok(format!("{first} at {shown}"))
+    let first = strip_control_chars(&output.stdout).lines().next().unwrap_or_default().to_owned();
+    Ok(format!("{first} at {path}"))
 }
 
 /// Searches PATH and the system directories for an executable called `name`.
-pub(super) fn find(name: &str) -> Result<PathBuf, Failure> {
+pub(super) fn find_executable(name: &str) -> Result<PathBuf, ProbeFailure> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let folders = env::split_paths(&path).chain(SYSTEM_FOLDERS.iter().map(PathBuf::from));
-    folders
-        .map(|folder| folder.join(name))
+    let dirs = env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
+    dirs.map(|dir| dir.join(name))
         .find(|file| is_executable(file))
-        .ok_or_else(|| Failure::absent(name))
+        .ok_or_else(|| ProbeFailure::missing(name))
 }
 
 fn is_executable(file: &Path) -> bool {
@@ -56,24 +60,24 @@ fn is_executable(file: &Path) -> bool {
 }
 
 /// Returns a failed program's stderr, else its stdout, else its exit status, as one printable line.
-pub(super) fn said(output: &Output) -> String {
-    let spoken = [&output.stderr, &output.stdout]
+pub(super) fn failure_message(output: &Output) -> String {
+    let printed = [&output.stderr, &output.stdout]
         .into_iter()
-        .map(|bytes| clean(bytes))
+        .map(|bytes| strip_control_chars(bytes))
         .find(|text| !text.trim().is_empty());
-    let text = spoken.unwrap_or_else(|| output.status.to_string());
+    let text = printed.unwrap_or_else(|| output.status.to_string());
     text.lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
         .collect::<Vec<_>>()
         .join("; ")
         .chars()
-        .take(SAID_CHARS_MAX)
+        .take(MESSAGE_CHARS_MAX)
         .collect()
 }
 
 /// Removes control characters other than newlines, so that the output is safe to print.
-fn clean(bytes: &[u8]) -> String {
+fn strip_control_chars(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).chars().filter(|c| *c == '\n' || !c.is_control()).collect()
 }
 

@@ -4,36 +4,39 @@
 use std::ops::RangeInclusive;
 
 use anyhow::Result;
-use squall_nemeses::{Capability, FaultInfo, Mechanism, Site};
+use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
 
 use super::PlanArgs;
-use super::values::{Percents, Times};
+use super::values::{DurationRange, PercentRange};
 use crate::exit::usage;
-use crate::parse::typo::suggested_within;
-use crate::plan::schedule::profiles::{self, Profile};
-use crate::plan::schedule::{Aim, Lasts, Recipe};
-use crate::plan::{Injection, Plan, Timing, fault_info, impossible, left_out, only_cuts};
+use crate::parse::typo::with_suggestion_within;
+use crate::plan::schedule::profiles::{self, FaultProfile};
+use crate::plan::schedule::{FaultDuration, ScheduleRecipe, TargetPolicy};
+use crate::plan::{
+    Injection, Plan, RunTiming, fault_info, omission_reason, unsupported_reason,
+    why_links_cannot_degrade,
+};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
-use crate::systems::rhythm::Rhythm;
+use crate::systems::recovery_times::StoreRecoveryTimes;
 
 impl PlanArgs {
     /// Returns the value of `--faults`, else the cluster file's setting once that is read, else the
     /// default.
-    pub(crate) fn faults(&self) -> &str {
+    pub(crate) fn faults_spec(&self) -> &str {
         self.faults.as_ref().or(self.usual_faults.get()).map_or(profiles::DEFAULT, String::as_str)
     }
 
     /// Returns true if the default fault profile is in use, so that omitted kinds are no surprise.
     pub(crate) fn has_default_faults(&self) -> bool {
-        self.faults() == profiles::DEFAULT
+        self.faults_spec() == profiles::DEFAULT
     }
 
     /// Prints the names of the omitted fault kinds, without the reasons.
-    pub(crate) fn name_left_out(&self, plan: &Plan) {
-        let kinds: Vec<&str> = self.left_out(plan).into_iter().map(|(kind, _)| kind).collect();
+    pub(crate) fn print_omitted_names(&self, plan: &Plan) {
+        let kinds: Vec<&str> = self.omitted_kinds(plan).into_iter().map(|(kind, _)| kind).collect();
         if !kinds.is_empty() {
-            stdout::note(&format!(
+            stdout::print_note(&format!(
                 "faults not injected: {}; run `squall plan` to see why",
                 kinds.join(", ")
             ));
@@ -42,53 +45,53 @@ impl PlanArgs {
 
     /// Returns the implicitly selected fault kinds that the system cannot take, each with the
     /// reason.
-    fn left_out(&self, plan: &Plan) -> Vec<(&'static str, String)> {
+    fn omitted_kinds(&self, plan: &Plan) -> Vec<(&'static str, String)> {
         // Do not report faults that need a topology or load balancer which the user did not
         // request. Spares count as available if the plan could have used them.
-        let site = Site { spares: self.spares != Some(0), ..plan.site() };
+        let site = DeploymentFeatures { spares: self.spares != Some(0), ..plan.site() };
         // On an external cluster, faults are expected only if they are named explicitly.
-        if plan.system.settings().is_elsewhere() {
+        if plan.system.settings().is_external() {
             return Vec::new();
         }
-        self.unnamed_kinds(&plan.system)
+        self.implicit_kinds(&plan.system)
             .into_iter()
-            .filter(|info| info.impossible_on(site).is_none())
-            .filter_map(|info| Some((info.name, left_out(info, &plan.system, site)?)))
+            .filter(|info| info.unsupported_reason(site).is_none())
+            .filter_map(|info| Some((info.name, omission_reason(info, &plan.system, site)?)))
             .collect()
     }
 
     /// Prints each implicitly selected fault kind that the plan omits, with the reason.
-    pub(crate) fn say_left_out(&self, plan: &Plan) {
-        for (kind, why) in self.left_out(plan) {
-            stdout::note(&format!("omitted the fault {kind}: {why}"));
+    pub(crate) fn explain_omitted_kinds(&self, plan: &Plan) {
+        for (kind, why) in self.omitted_kinds(plan) {
+            stdout::print_note(&format!("omitted the fault {kind}: {why}"));
         }
-        let kinds = self.unnamed_kinds(&plan.system).into_iter().filter(|info| {
-            let is_off = self.off_network(info, plan.site()).is_some();
-            is_off && left_out(info, &plan.system, plan.site()).is_none()
+        let kinds = self.implicit_kinds(&plan.system).into_iter().filter(|info| {
+            let is_unsupported = self.network_obstacle(info, plan.site()).is_some();
+            is_unsupported && omission_reason(info, &plan.system, plan.site()).is_none()
         });
         let kinds: Vec<&FaultInfo> = kinds.collect();
-        if let Some(why) = kinds.first().and_then(|info| self.off_network(info, plan.site())) {
+        if let Some(why) = kinds.first().and_then(|info| self.network_obstacle(info, plan.site())) {
             let names: Vec<&str> = kinds.iter().map(|info| info.name).collect();
-            stdout::note(&format!("omitted the faults {}: {why}", names.join(", ")));
+            stdout::print_note(&format!("omitted the faults {}: {why}", names.join(", ")));
         }
-        self.say_without_room(plan);
+        self.print_unscheduled_kinds(plan);
     }
 
     /// For `--faults all`, prints the kinds that did not fit into a short fault phase.
-    fn say_without_room(&self, plan: &Plan) {
-        if self.faults() != "all" {
+    fn print_unscheduled_kinds(&self, plan: &Plan) {
+        if self.faults_spec() != "all" {
             return;
         }
         let kinds = self
-            .unnamed_kinds(&plan.system)
+            .implicit_kinds(&plan.system)
             .into_iter()
-            .filter(|info| self.is_possible(info, &plan.system, plan.site()));
+            .filter(|info| self.is_injectable(info, &plan.system, plan.site()));
         let absent: Vec<&str> = kinds
             .map(|info| info.name)
             .filter(|name| !plan.requested.iter().any(|kind| kind == name))
             .collect();
         if !absent.is_empty() {
-            stdout::note(&format!(
+            stdout::print_note(&format!(
                 "a fault phase of {} ms is too short to include every kind of fault, so these \
                  kinds were omitted: {}; use a longer --time, or another seed to get a different \
                  selection",
@@ -100,61 +103,70 @@ impl PlanArgs {
 
     /// Returns true if an implicitly selected fault kind can be injected into this system and
     /// network.
-    fn is_possible(&self, info: &FaultInfo, system: &SystemPlan, site: Site<'_>) -> bool {
-        self.off_network(info, site).is_none() && left_out(info, system, site).is_none()
+    fn is_injectable(
+        &self,
+        info: &FaultInfo,
+        system: &SystemPlan,
+        site: DeploymentFeatures<'_>,
+    ) -> bool {
+        self.network_obstacle(info, site).is_none() && omission_reason(info, system, site).is_none()
     }
 
     /// Returns the fault kinds selected by a profile, `all` or `swarm` rather than by name. The
     /// default profile, `all` and `swarm` also include the system's custom faults.
-    fn unnamed_kinds(&self, system: &SystemPlan) -> Vec<&'static FaultInfo> {
-        let of_profile = |profile: &Profile| {
+    fn implicit_kinds(&self, system: &SystemPlan) -> Vec<&'static FaultInfo> {
+        let profile_kinds = |profile: &FaultProfile| {
             profile.kinds.iter().filter_map(|kind| fault_info(kind).ok()).collect()
         };
-        let mut kinds: Vec<&FaultInfo> = match self.faults() {
+        let mut kinds: Vec<&FaultInfo> = match self.faults_spec() {
             "all" | "swarm" => squall_nemeses::FAULTS.iter().collect(),
-            name => Profile::named(name).map(of_profile).unwrap_or_default(),
+            name => FaultProfile::named(name).map(profile_kinds).unwrap_or_default(),
         };
-        if ["all", "swarm", profiles::DEFAULT].contains(&self.faults()) {
-            kinds.extend(system.settings().own_kinds());
+        if ["all", "swarm", profiles::DEFAULT].contains(&self.faults_spec()) {
+            kinds.extend(system.settings().custom_fault_kinds());
         }
         kinds
     }
 
     /// Returns why no network back end that the options allow can inject this kind. The host's
     /// limits are checked later, at run time.
-    fn off_network(&self, info: &FaultInfo, site: Site<'_>) -> Option<String> {
+    fn network_obstacle(&self, info: &FaultInfo, site: DeploymentFeatures<'_>) -> Option<String> {
         match info.mechanism {
-            Mechanism::Links => only_cuts(self.network, site, self.topology.overlay),
+            FaultMechanism::Links => {
+                why_links_cannot_degrade(self.network, site, self.topology.overlay)
+            }
             _ => None,
         }
     }
 
     /// Returns the run's duration: `--time`, or else a default long enough for the store's recovery
     /// times.
-    pub(super) fn length_ms(&self, system: &SystemPlan, recipe: &Recipe) -> u64 {
+    pub(super) fn run_duration_ms(&self, system: &SystemPlan, recipe: &ScheduleRecipe) -> u64 {
         let is_timed = self.fault_every.is_some() || self.fault_for.is_some();
-        let rhythm = system.settings().rhythm().filter(|_| !recipe.kinds.is_empty() && !is_timed);
-        let usual = Timing::default().total_ms();
+        let rhythm =
+            system.settings().recovery_times().filter(|_| !recipe.kinds.is_empty() && !is_timed);
+        let default_ms = RunTiming::default().total_ms();
         let n_kinds = if recipe.all { recipe.kinds.len() } else { 0 };
-        let storm_ms = |total_ms| Timing::of(total_ms, self.operation_timeout).storm_ms;
-        self.time
-            .unwrap_or_else(|| rhythm.map_or(usual, |rhythm| rhythm.total_ms(n_kinds, storm_ms)))
+        let storm_ms = |total_ms| RunTiming::from_total(total_ms, self.operation_timeout).storm_ms;
+        self.time.unwrap_or_else(|| {
+            rhythm.map_or(default_ms, |rhythm| rhythm.run_duration_ms(n_kinds, storm_ms))
+        })
     }
 
     /// Prints the expected and the maximum duration of the run.
-    pub(crate) fn say_length(&self, plan: &Plan) {
+    pub(crate) fn print_expected_duration(&self, plan: &Plan) {
         let seconds = |time_ms: u64| time_ms.div_ceil(1_000);
-        let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.timing.longest_ms());
-        let is_stretched = plan.system.settings().rhythm().is_some()
+        let (total_ms, longest_ms) = (plan.timing.total_ms(), plan.timing.worst_case_ms());
+        let is_stretched = plan.system.settings().recovery_times().is_some()
             && self.time.is_none()
-            && total_ms > Timing::default().total_ms();
+            && total_ms > RunTiming::default().total_ms();
         let why = if is_stretched {
             " (longer than the default, to fit the restart time `returns` and the failover time \
              `takes_over` in the cluster file)"
         } else {
             ""
         };
-        stdout::note(&format!(
+        stdout::print_note(&format!(
             "expected duration: {} s of load{why}; the run can take up to {} s if the store is \
              slow",
             seconds(total_ms),
@@ -163,9 +175,9 @@ impl PlanArgs {
     }
 
     /// Warns if faults end before the store has had time to fail over.
-    pub(crate) fn say_short_faults(&self, plan: &Plan) {
-        let Some(rhythm) = plan.system.settings().rhythm() else { return };
-        let is_short = |injection: &&Injection| injection.for_ms < rhythm.takes_over_ms;
+    pub(crate) fn warn_about_short_faults(&self, plan: &Plan) {
+        let Some(rhythm) = plan.system.settings().recovery_times() else { return };
+        let is_short = |injection: &&Injection| injection.for_ms < rhythm.failover_ms;
         let (n_short, n_all) = (plan.schedule.iter().filter(is_short).count(), plan.schedule.len());
         let remedy = match (&self.fault_for, self.time) {
             _ if n_short == 0 => return,
@@ -175,28 +187,33 @@ impl PlanArgs {
             (None, None) if n_short < n_all => return,
             (None, None) => "use a longer `--fault-for`, or other `--faults`",
         };
-        stdout::note(&format!(
+        stdout::print_note(&format!(
             "warning: {n_short} of {n_all} faults are shorter than the store's failover time \
              (`takes_over` is {} ms), so they may not trigger a failover; {remedy}",
-            rhythm.takes_over_ms
+            rhythm.failover_ms
         ));
     }
 
     /// Builds the recipe for the fault schedule: the kinds, their timing and their intensity.
-    pub(super) fn recipe(&self, system: &SystemPlan, site: Site<'_>, seed: u64) -> Result<Recipe> {
+    pub(super) fn fault_recipe(
+        &self,
+        system: &SystemPlan,
+        site: DeploymentFeatures<'_>,
+        seed: u64,
+    ) -> Result<ScheduleRecipe> {
         let possible = self
-            .unnamed_kinds(system)
+            .implicit_kinds(system)
             .into_iter()
-            .filter(|info| self.is_possible(info, system, site));
+            .filter(|info| self.is_injectable(info, system, site));
         let possible: Vec<String> = possible.map(|info| info.name.to_owned()).collect();
-        let unnamed = |kinds| Recipe { all: false, ..Recipe::from(kinds) };
-        let mut recipe = match (self.faults(), Profile::named(self.faults())) {
-            ("none", _) => Recipe::from(Vec::new()),
-            ("all", _) => unnamed(possible),
-            ("swarm", _) => unnamed(profiles::swarm(seed, &possible)),
+        let implicit = |kinds| ScheduleRecipe { all: false, ..ScheduleRecipe::from(kinds) };
+        let mut recipe = match (self.faults_spec(), FaultProfile::named(self.faults_spec())) {
+            ("none", _) => ScheduleRecipe::from(Vec::new()),
+            ("all", _) => implicit(possible),
+            ("swarm", _) => implicit(profiles::swarm(seed, &possible)),
             (name, Some(profile)) => {
-                let leads = system.capabilities().contains(&Capability::Leader);
-                if profile.aim == Aim::Leader && !leads {
+                let has_leader = system.capabilities().contains(&Capability::Leader);
+                if profile.aim == TargetPolicy::Leader && !has_leader {
                     return Err(usage(
                         format!(
                             "--faults {name}: this profile targets the leader, but {} has no \
@@ -208,14 +225,15 @@ impl PlanArgs {
                 }
                 if possible.is_empty()
                     && self.has_default_faults()
-                    && system.settings().is_elsewhere()
+                    && system.settings().is_external()
                 {
-                    return Ok(Recipe::from(Vec::new()));
+                    return Ok(ScheduleRecipe::from(Vec::new()));
                 }
                 if possible.is_empty() {
                     let why = profile.kinds.iter().find_map(|kind| {
                         let info = fault_info(kind).ok()?;
-                        left_out(info, system, site).or_else(|| self.off_network(info, site))
+                        omission_reason(info, system, site)
+                            .or_else(|| self.network_obstacle(info, site))
                     });
                     let why = why.map_or_else(String::new, |why| format!(": {why}"));
                     return Err(usage(
@@ -227,27 +245,33 @@ impl PlanArgs {
                     ));
                 }
                 let recipe = profile.recipe(possible);
-                system.settings().rhythm().map_or(recipe.clone(), |rhythm| paced(recipe, rhythm))
+                system
+                    .settings()
+                    .recovery_times()
+                    .map_or(recipe.clone(), |rhythm| stretch_for_slow_store(recipe, rhythm))
             }
-            (list, None) => Recipe::from(named_kinds(list, system, site)?),
+            (list, None) => ScheduleRecipe::from(parse_fault_kinds(list, system, site)?),
         };
         let is_tuned = self.fault_every.is_some()
             || self.fault_for.is_some()
             || self.fault_intensity.is_some();
-        if recipe.aim == Aim::Combined && is_tuned {
+        if recipe.aim == TargetPolicy::Combined && is_tuned {
             return Err(usage(
-                format!("--faults {}: this profile has fixed timing and intensity", self.faults()),
+                format!(
+                    "--faults {}: this profile has fixed timing and intensity",
+                    self.faults_spec()
+                ),
                 "remove --fault-every, --fault-for and --fault-intensity, or edit the faults in a \
                  plan file",
             ));
         }
-        if let Some(Times(every_ms)) = &self.fault_every {
+        if let Some(DurationRange(every_ms)) = &self.fault_every {
             recipe.every_ms = Some(every_ms.clone());
         }
-        if let Some(Times(for_ms)) = &self.fault_for {
-            recipe.lasts = Lasts::Between(for_ms.clone());
+        if let Some(DurationRange(for_ms)) = &self.fault_for {
+            recipe.lasts = FaultDuration::Between(for_ms.clone());
         }
-        if let Some(Percents(intensity)) = &self.fault_intensity {
+        if let Some(PercentRange(intensity)) = &self.fault_intensity {
             recipe.intensity = intensity.clone();
         }
         Ok(recipe)
@@ -255,21 +279,29 @@ impl PlanArgs {
 }
 
 /// Lengthens the faults and gaps of a profile designed for fast elections, to suit a slower store.
-fn paced(mut recipe: Recipe, rhythm: Rhythm) -> Recipe {
-    let is_short = |lasts: &RangeInclusive<u64>| lasts.start() < rhythm.lasts_ms().start();
-    if recipe.aim != Aim::Drawn && matches!(&recipe.lasts, Lasts::Between(lasts) if is_short(lasts))
+fn stretch_for_slow_store(
+    mut recipe: ScheduleRecipe,
+    rhythm: StoreRecoveryTimes,
+) -> ScheduleRecipe {
+    let is_short = |lasts: &RangeInclusive<u64>| lasts.start() < rhythm.fault_duration_ms().start();
+    if recipe.aim != TargetPolicy::Drawn
+        && matches!(&recipe.lasts, FaultDuration::Between(lasts) if is_short(lasts))
     {
-        recipe.lasts = Lasts::Between(rhythm.lasts_ms());
+        recipe.lasts = FaultDuration::Between(rhythm.fault_duration_ms());
         recipe.every_ms = Some(rhythm.cycle_ms()..=rhythm.cycle_ms() * 5 / 4);
     }
     recipe
 }
 
 /// Parses a comma-separated list of fault kinds, rejecting those that the system cannot take.
-fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<String>> {
+fn parse_fault_kinds(
+    list: &str,
+    system: &SystemPlan,
+    site: DeploymentFeatures<'_>,
+) -> Result<Vec<String>> {
     let mut kinds: Vec<String> = Vec::new();
     for name in list.split(',').map(str::trim) {
-        if let Some(what) = stands_alone(name) {
+        if let Some(what) = describe_fault_set(name) {
             return Err(usage(
                 format!(
                     "--faults {list}: `{name}` is {what}, and cannot be combined with other faults"
@@ -280,11 +312,11 @@ fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<St
         let info = fault_info(name).map_err(|error| {
             let profiles = profiles::PROFILES.iter().map(|profile| profile.name);
             usage(
-                format!("--faults: {}", suggested_within(2, &error, profiles)),
+                format!("--faults: {}", with_suggestion_within(2, &error, profiles)),
                 "see `squall list faults`; profiles, `all`, `none` and `swarm` cannot be combined",
             )
         })?;
-        if let Some(why) = impossible(info, system, site) {
+        if let Some(why) = unsupported_reason(info, system, site) {
             return Err(usage(format!("--faults {name}: {why}"), ""));
         }
         if !kinds.iter().any(|kind| kind == name) {
@@ -295,8 +327,8 @@ fn named_kinds(list: &str, system: &SystemPlan, site: Site<'_>) -> Result<Vec<St
 }
 
 /// Describes `name` if it denotes a set of fault kinds: a profile, `all`, `swarm` or `none`.
-fn stands_alone(word: &str) -> Option<String> {
-    match (word, Profile::named(word)) {
+fn describe_fault_set(name: &str) -> Option<String> {
+    match (name, FaultProfile::named(name)) {
         ("all", _) => Some("the set of all fault kinds".into()),
         ("swarm", _) => Some("a random subset of all fault kinds".into()),
         ("none", _) => Some("the empty set of faults".into()),

@@ -20,18 +20,19 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     if read.map_err(cannot_read)? as u64 > bytes_max {
         return Err(format!("the file is longer than {bytes_max} bytes"));
     }
-    let text = String::from_utf8(bytes)
-        .map_err(|error| not_utf8(error.as_bytes(), error.utf8_error().valid_up_to()))?;
+    let text = String::from_utf8(bytes).map_err(|error| {
+        describe_encoding_error(error.as_bytes(), error.utf8_error().valid_up_to())
+    })?;
     // UTF-16 text without a byte order mark can be valid UTF-8, but it contains NUL bytes.
     if text.contains('\0') {
-        return Err(not_utf8(text.as_bytes(), text.find('\0').unwrap_or_default()));
+        return Err(describe_encoding_error(text.as_bytes(), text.find('\0').unwrap_or_default()));
     }
     let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
     Ok(if text.contains('\r') { text.replace("\r\n", "\n") } else { text })
 }
 
 /// Returns an error message that names the actual encoding, or the line of the first invalid byte.
-fn not_utf8(bytes: &[u8], valid_up_to: usize) -> String {
+fn describe_encoding_error(bytes: &[u8], valid_up_to: usize) -> String {
     let encoding = match bytes {
         [0x1f, 0x8b, ..] => {
             return "this file is compressed with gzip; unpack it with `gunzip`".into();
@@ -65,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_and_line_ends_of_other_systems_are_dropped() {
+    fn byte_order_marks_and_crlf_are_normalised() {
         for saved in [
             "seed = 7\na = \"é\"\n",
             "\u{feff}seed = 7\na = \"é\"\n",
@@ -77,11 +78,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_utf8_is_named() {
+    fn other_encodings_are_named_in_the_error() {
         let wide = |to_bytes: fn(u16) -> [u8; 2], text: &str| {
             text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>()
         };
-        for (bytes, words) in [
+        for (bytes, expected) in [
             (
                 wide(u16::to_le_bytes, "\u{feff}{}"),
                 "this file is encoded as UTF-16; save it as UTF-8, or convert it with `iconv -f UTF-16LE",
@@ -96,7 +97,7 @@ mod tests {
             (vec![b'#'; 41], "the file is longer than 40 bytes"),
         ] {
             let error = read(&bytes).expect_err("it is no text in UTF-8");
-            assert!(error.contains(words), "{bytes:?}: {error}");
+            assert!(error.contains(expected), "{bytes:?}: {error}");
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 /// The kinds of files that a user may pass by mistake in place of a plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum InputFileKind {
     Empty,
     Plan,
     Topology,
@@ -18,17 +18,17 @@ pub(super) enum Kind {
     Schema,
 }
 
-impl Kind {
+impl InputFileKind {
     /// Detects the kind of file from its content, or returns `None` if it is not recognised.
-    pub(super) fn of(text: &str) -> Option<Kind> {
+    pub(super) fn detect(text: &str) -> Option<InputFileKind> {
         let text = text.trim_start();
         if text.is_empty() {
-            return Some(Kind::Empty);
+            return Some(InputFileKind::Empty);
         }
         // Jepsen histories are EDN: one map per line, or a vector of maps.
-        let is_edn = ["{:", "[{:", "#jepsen"].iter().any(|begin| text.starts_with(begin));
+        let is_edn = ["{:", "[{:", "#jepsen"].iter().any(|prefix| text.starts_with(prefix));
         if is_edn {
-            return Some(Kind::History);
+            return Some(InputFileKind::History);
         }
         // The first line of JSON Lines, or the first element of an array, is sufficient.
         let first = serde_json::Deserializer::from_str(text).into_iter::<Value>().next();
@@ -37,61 +37,65 @@ impl Kind {
             Some(Ok(value)) => value,
             _ => toml::from_str(text).ok()?,
         };
-        Kind::of_fields(value.as_object()?)
+        InputFileKind::from_fields(value.as_object()?)
     }
 
-    fn of_fields(fields: &Map<String, Value>) -> Option<Kind> {
+    fn from_fields(fields: &Map<String, Value>) -> Option<InputFileKind> {
         let has = |name: &str| fields.contains_key(name);
-        let marks = [
-            ("squall_plan", Kind::Plan),
-            ("squall_history", Kind::History),
-            ("squall_verdict", Kind::Verdict),
-            ("squall_resolved", Kind::Resolved),
-            ("squall_doctor", Kind::Doctor),
-            ("$defs", Kind::Schema),
+        let marker_fields = [
+            ("squall_plan", InputFileKind::Plan),
+            ("squall_history", InputFileKind::History),
+            ("squall_verdict", InputFileKind::Verdict),
+            ("squall_resolved", InputFileKind::Resolved),
+            ("squall_doctor", InputFileKind::Doctor),
+            ("$defs", InputFileKind::Schema),
         ];
-        if let Some((_, kind)) = marks.into_iter().find(|(name, _)| has(name)) {
+        if let Some((_, kind)) = marker_fields.into_iter().find(|(name, _)| has(name)) {
             return Some(kind);
         }
         if has("process") && (has("f") || has("type")) {
-            return Some(Kind::History);
+            return Some(InputFileKind::History);
         }
         let is_plan = has("system") || has("schedule");
         let is_topology = !is_plan && ["topology", "racks", "shape"].into_iter().any(has);
-        is_topology.then_some(Kind::Topology)
+        is_topology.then_some(InputFileKind::Topology)
     }
 
     /// Returns a description of the file and a hint with the right command for it.
     pub(super) fn describe(self, path: &Path) -> (&'static str, String) {
         let path = path.display();
         match self {
-            Kind::Empty => {
+            InputFileKind::Empty => {
                 ("the file is empty", "`squall plan --toml` prints a plan to start from".into())
             }
-            Kind::Plan => ("this is a plan", format!("run it with `squall run --plan {path}`")),
-            Kind::Topology => (
+            InputFileKind::Plan => {
+                ("this is a plan", format!("run it with `squall run --plan {path}`"))
+            }
+            InputFileKind::Topology => (
                 "this is a topology, not a plan",
                 format!(
                     "generate a plan for it with `squall plan --topology {path}`, or add it to a \
                      plan as the `[topology]` table"
                 ),
             ),
-            Kind::History => ("this is a history", format!("check it with `squall check {path}`")),
-            Kind::Verdict => (
+            InputFileKind::History => {
+                ("this is a history", format!("check it with `squall check {path}`"))
+            }
+            InputFileKind::Verdict => (
                 "this is the verdict of a run",
                 "the plan of the run is `plan.json` in the same directory".into(),
             ),
-            Kind::Resolved => (
+            InputFileKind::Resolved => (
                 "this is a resolved.json, which records how a plan was executed; it is not a plan",
                 "use a file from the same directory: `replay.json` repeats these faults on the \
                  same nodes, and `plan.json` is the original plan"
                     .into(),
             ),
-            Kind::Doctor => (
+            InputFileKind::Doctor => (
                 "this is a report from `squall doctor`",
                 "the plan of the run is `plan.json` in the same directory".into(),
             ),
-            Kind::Schema => (
+            InputFileKind::Schema => (
                 "this is the JSON schema of plans, not a plan",
                 "run `squall plan` to generate a plan; editors find this schema through the \
                  plan's `\"$schema\"` field"
@@ -106,27 +110,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_recognized_by_their_marks_and_others_are_not() {
+    fn file_kinds_are_detected_from_their_content() {
         for (text, kind) in [
-            ("\n", Some(Kind::Empty)),
-            ("squall_plan = 1\n[topology]\nshape = \"3x2\"", Some(Kind::Plan)),
-            ("{\"squall_plan\": 1, \"sed\": 7}", Some(Kind::Plan)),
-            ("[topology]\nshape = \"3x2\"", Some(Kind::Topology)),
-            ("{\"topology\": {\"racks\": []}}", Some(Kind::Topology)),
-            ("{\"shape\": \"3x2\"}", Some(Kind::Topology)),
-            ("{\"squall_history\":1}\n{\"index\":0}", Some(Kind::History)),
-            ("{\"process\":0,\"type\":\"ok\"}\n{\"proc", Some(Kind::History)),
-            ("[{\"process\":0,\"f\":\"read\"}]", Some(Kind::History)),
-            ("{:type :invoke, :f :read}", Some(Kind::History)),
-            ("{\"squall_resolved\": 1}", Some(Kind::Resolved)),
+            ("\n", Some(InputFileKind::Empty)),
+            ("squall_plan = 1\n[topology]\nshape = \"3x2\"", Some(InputFileKind::Plan)),
+            ("{\"squall_plan\": 1, \"sed\": 7}", Some(InputFileKind::Plan)),
+            ("[topology]\nshape = \"3x2\"", Some(InputFileKind::Topology)),
+            ("{\"topology\": {\"racks\": []}}", Some(InputFileKind::Topology)),
+            ("{\"shape\": \"3x2\"}", Some(InputFileKind::Topology)),
+            ("{\"squall_history\":1}\n{\"index\":0}", Some(InputFileKind::History)),
+            ("{\"process\":0,\"type\":\"ok\"}\n{\"proc", Some(InputFileKind::History)),
+            ("[{\"process\":0,\"f\":\"read\"}]", Some(InputFileKind::History)),
+            ("{:type :invoke, :f :read}", Some(InputFileKind::History)),
+            ("{\"squall_resolved\": 1}", Some(InputFileKind::Resolved)),
             ("seed = 7\n[system.raft]\n[topology]\nshape = \"3x2\"", None),
             ("{\"seed\": 7}", None),
             ("{\"process\": 7}", None),
             ("rubbish", None),
             ("[]", None),
         ] {
-            assert_eq!(Kind::of(text), kind, "{text}");
+            assert_eq!(InputFileKind::detect(text), kind, "{text}");
         }
-        assert_eq!(Kind::of(&crate::plan::Plan::schema()), Some(Kind::Schema));
+        assert_eq!(
+            InputFileKind::detect(&crate::plan::Plan::schema()),
+            Some(InputFileKind::Schema)
+        );
     }
 }

@@ -8,11 +8,11 @@ use anyhow::Result;
 use serde::Deserialize;
 use squall_nemeses::Topology;
 use squall_nemeses::topology::subnets::Cidr;
-use squall_nemeses::topology::{Latency, Tier};
+use squall_nemeses::topology::{DomainLatency, DomainTier};
 
 use super::file::read_text;
-use super::recognize::Kind;
-use crate::codec::{self, SCHEMA, Written};
+use super::recognize::InputFileKind;
+use crate::codec::{self, SCHEMA, SourceDocument};
 use crate::exit::usage;
 use crate::plan::Overlay;
 
@@ -36,12 +36,12 @@ pub(super) struct TopologyArgs {
     /// One-way latency between racks in a zone, between zones in a region, and between regions:
     /// racks=500us,zones=2ms,regions=40ms. Requires the `switch` network (see `--network`)
     #[arg(long, value_name = "TIMES", requires = "topology", value_parser = parse_latency, help_heading = "Topology")]
-    latency: Option<Latency>,
+    latency: Option<DomainLatency>,
 
     /// For the `quorum` store: how to spread the replicas of a key over racks, zones or regions,
     /// where possible [default: ring]
     #[arg(long, value_name = "POLICY", value_enum, help_heading = "Topology")]
-    placement: Option<Placement>,
+    placement: Option<PlacementArg>,
 
     /// Put a load balancer in front of the nodes: clients connect to one address, and NAT
     /// distributes their connections. Requires the `kernel` network (see `--network`)
@@ -55,12 +55,12 @@ pub(super) struct TopologyArgs {
 }
 
 /// Argument IDs of [`TopologyArgs`], all of which conflict with `--plan`.
-pub(super) const ARGUMENTS: [&str; 7] =
+pub(super) const ARGUMENT_IDS: [&str; 7] =
     ["topology", "cidr", "spines", "latency", "placement", "lb", "overlay"];
 
 /// Where replicas of a key may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Placement {
+enum PlacementArg {
     /// On consecutive nodes of the hash ring, ignoring the topology
     Ring,
     /// In different racks
@@ -82,25 +82,25 @@ impl TopologyArgs {
     ///
     /// # Errors
     /// A usage error that names the invalid value.
-    pub(super) fn open(&self) -> Result<Option<Topology>> {
+    pub(super) fn load_topology(&self) -> Result<Option<Topology>> {
         let Some(text) = &self.topology else { return Ok(None) };
-        let refuse = |error: String| {
+        let to_usage_error = |error: String| {
             usage(
                 format!("--topology {text}: {error}"),
                 "see the \"Topology\" section of `squall run --help`",
             )
         };
-        let read = if is_file(text) {
-            read_table(Path::new(text))
+        let read = if is_file_path(text) {
+            read_topology_file(Path::new(text))
         } else {
             codec::from_value(&serde_json::Value::String(text.clone()))
                 .map_err(|error| error.to_string())
         };
-        let mut topology: Topology = read.map_err(refuse)?;
+        let mut topology: Topology = read.map_err(to_usage_error)?;
         topology.cidr = self.cidr.unwrap_or(topology.cidr);
         topology.spines = self.spines.unwrap_or(topology.spines);
         topology.latency = self.latency.unwrap_or(topology.latency);
-        topology.check().map_err(refuse)?;
+        topology.check().map_err(to_usage_error)?;
         Ok(Some(topology))
     }
 
@@ -108,19 +108,19 @@ impl TopologyArgs {
     ///
     /// # Errors
     /// A usage error if `requested` contradicts the topology.
-    pub(super) fn nodes(
+    pub(super) fn node_count(
         &self,
         topology: Option<&Topology>,
-        typed: Option<u32>,
-        usual: u32,
+        requested: Option<u32>,
+        default: u32,
     ) -> Result<u32> {
         let Some(topology) = topology else {
-            return Ok(typed.unwrap_or(usual));
+            return Ok(requested.unwrap_or(default));
         };
         let n_nodes = u32::try_from(topology.n_nodes())?;
-        match typed {
-            Some(typed) if typed != n_nodes => Err(usage(
-                format!("--nodes {typed}: the topology has {n_nodes} nodes"),
+        match requested {
+            Some(requested) if requested != n_nodes => Err(usage(
+                format!("--nodes {requested}: the topology has {n_nodes} nodes"),
                 "remove `--nodes`; the topology sets the number of nodes",
             )),
             _ => Ok(n_nodes),
@@ -136,9 +136,12 @@ impl TopologyArgs {
     ///
     /// # Errors
     /// A usage error if the placement needs a topology and there is none.
-    pub(super) fn placed(&self, topology: Option<&Topology>) -> Result<BTreeMap<String, String>> {
-        let wanted = self.placement.unwrap_or(Placement::Ring);
-        if wanted == Placement::Ring {
+    pub(super) fn placement_domains(
+        &self,
+        topology: Option<&Topology>,
+    ) -> Result<BTreeMap<String, String>> {
+        let placement = self.placement.unwrap_or(PlacementArg::Ring);
+        if placement == PlacementArg::Ring {
             return Ok(BTreeMap::new());
         }
         let Some(topology) = topology else {
@@ -147,11 +150,11 @@ impl TopologyArgs {
                 "define them with `--topology`, such as `--topology 3x2`",
             ));
         };
-        let tier = match wanted {
-            Placement::Ring | Placement::Rack => Tier::Rack,
-            Placement::Zone => Tier::Zone,
-            Placement::Region => Tier::Region,
-            Placement::Domain => topology.outermost().unwrap_or(Tier::Rack),
+        let tier = match placement {
+            PlacementArg::Ring | PlacementArg::Rack => DomainTier::Rack,
+            PlacementArg::Zone => DomainTier::Zone,
+            PlacementArg::Region => DomainTier::Region,
+            PlacementArg::Domain => topology.largest_split_tier().unwrap_or(DomainTier::Rack),
         };
         let nodes = topology.racks.iter().flat_map(|rack| &rack.nodes);
         let domain =
@@ -161,29 +164,33 @@ impl TopologyArgs {
 }
 
 /// Returns true if `text` is a path or `-`. A shape such as `3x2` has no dot or slash.
-fn is_file(text: &str) -> bool {
+fn is_file_path(text: &str) -> bool {
     text == "-" || text.contains(['.', '/'])
 }
 
 /// Reads the fields of `[topology]` from a TOML or JSON file, in which the heading is optional.
-fn read_table(path: &Path) -> Result<Topology, String> {
+fn read_topology_file(path: &Path) -> Result<Topology, String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Headed {
+    struct TopologyWithHeading {
         topology: Topology,
     }
     let text = read_text(path, TABLE_BYTES_MAX)?;
     let read = || {
-        let form = if text.trim_start().starts_with('{') { Written::json } else { Written::toml };
-        let written = form(&text)?.without(&[SCHEMA])?;
-        if written.value().get("topology").is_some() {
-            written.read().map(|Headed { topology }| topology)
+        let parse = if text.trim_start().starts_with('{') {
+            SourceDocument::from_json
         } else {
-            written.read()
+            SourceDocument::from_toml
+        };
+        let document = parse(&text)?.without_fields(&[SCHEMA])?;
+        if document.value().get("topology").is_some() {
+            document.deserialise().map(|TopologyWithHeading { topology }| topology)
+        } else {
+            document.deserialise()
         }
     };
-    read().map_err(|error: String| match Kind::of(&text) {
-        None | Some(Kind::Topology | Kind::Empty) => error,
+    read().map_err(|error: String| match InputFileKind::detect(&text) {
+        None | Some(InputFileKind::Topology | InputFileKind::Empty) => error,
         Some(kind) => {
             let (what, hint) = kind.describe(path);
             format!("{what}; {hint}")
@@ -192,8 +199,8 @@ fn read_table(path: &Path) -> Result<Topology, String> {
 }
 
 /// Parses `racks=500us,zones=2ms,regions=40ms`, or any subset of it.
-fn parse_latency(text: &str) -> Result<Latency, String> {
-    let mut latency = Latency::default();
+fn parse_latency(text: &str) -> Result<DomainLatency, String> {
+    let mut latency = DomainLatency::default();
     for part in text.split(',') {
         let (tier, time) = part.split_once('=').ok_or_else(|| {
             format!(
@@ -239,11 +246,11 @@ mod tests {
 
     #[test]
     fn reads_latencies_and_refuses_the_rest() {
-        let all = Latency { racks: 500, zones: 2_000, regions: 40_000 };
+        let all = DomainLatency { racks: 500, zones: 2_000, regions: 40_000 };
         assert_eq!(parse_latency("racks=500us,zones=2ms,regions=40ms"), Ok(all));
         assert_eq!(
             parse_latency("regions=1s"),
-            Ok(Latency { regions: 1_000_000, ..Latency::default() })
+            Ok(DomainLatency { regions: 1_000_000, ..DomainLatency::default() })
         );
         for wrong in [
             "",
@@ -264,20 +271,20 @@ mod tests {
 
     #[test]
     fn a_table_is_read_with_its_heading_and_without() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().join("racks.toml");
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("racks.toml");
         let racks =
             "racks = [{ name = \"a\", nodes = [\"n1\"] }, { name = \"b\", nodes = [\"n2\"] }]\n";
         let read = |text: &str| {
             std::fs::write(&path, text).expect("room for a table");
-            read_table(&path)
+            read_topology_file(&path)
         };
         let plain = read(racks).expect("a table");
-        assert_eq!((plain.n_nodes(), plain.domains(Tier::Rack)), (2, vec!["a", "b"]));
+        assert_eq!((plain.n_nodes(), plain.domains(DomainTier::Rack)), (2, vec!["a", "b"]));
         assert_eq!(read(&format!("[topology]\n{racks}")), Ok(plain));
         assert!(read("[topology]\nrakcs = []\n").expect_err("a typo").contains("rakcs"));
         assert!(
-            read_table(Path::new("/nowhere.toml"))
+            read_topology_file(Path::new("/nowhere.toml"))
                 .expect_err("no file")
                 .contains("cannot read the file")
         );

@@ -8,22 +8,22 @@ use crate::parse::duration::parse_time_ms;
 
 /// An inclusive range of durations, in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Times(pub(super) RangeInclusive<u64>);
+pub(super) struct DurationRange(pub(super) RangeInclusive<u64>);
 
 /// An inclusive range of percentages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Percents(pub(super) RangeInclusive<u32>);
+pub(super) struct PercentRange(pub(super) RangeInclusive<u32>);
 
-pub(super) fn parse_times_ms(text: &str) -> Result<Times, String> {
-    parse_range(text, parse_time_ms).map(Times)
+pub(super) fn parse_duration_range(text: &str) -> Result<DurationRange, String> {
+    parse_range(text, parse_time_ms).map(DurationRange)
 }
 
-pub(super) fn parse_percents(text: &str) -> Result<Percents, String> {
+pub(super) fn parse_percent_range(text: &str) -> Result<PercentRange, String> {
     let percent = |text: &str| match text.parse() {
         Ok(percent @ 0..=100) => Ok(percent),
         _ => Err(format!("`{text}` is not a whole number from 0 to 100")),
     };
-    parse_range(text, percent).map(Percents)
+    parse_range(text, percent).map(PercentRange)
 }
 
 /// Parses `A..B` as an inclusive range, or `A` as a range of one value.
@@ -31,19 +31,19 @@ fn parse_range<T: PartialOrd + Copy>(
     text: &str,
     parse: impl Fn(&str) -> Result<T, String>,
 ) -> Result<RangeInclusive<T>, String> {
-    let (least, most) = text.split_once("..").unwrap_or((text, text));
-    let (least, most) = (parse(least)?, parse(most)?);
-    if least > most {
+    let (start, end) = text.split_once("..").unwrap_or((text, text));
+    let (start, end) = (parse(start)?, parse(end)?);
+    if start > end {
         return Err("a range must start with the smaller value".into());
     }
-    Ok(least..=most)
+    Ok(start..=end)
 }
 
 pub(super) fn parse_network(text: &str) -> Result<NetworkKind, String> {
     text.parse()
 }
 
-pub(super) fn parse_offset(text: &str) -> Result<(String, i64), String> {
+pub(super) fn parse_clock_offset(text: &str) -> Result<(String, i64), String> {
     let (node, offset) = text.split_once('=').ok_or("expected NODE=MS, such as n2=500")?;
     let offset =
         offset.parse().map_err(|_| format!("`{offset}` is not a number of milliseconds"))?;
@@ -56,14 +56,14 @@ mod tests {
 
     #[test]
     fn reads_ranges_and_refuses_the_rest() {
-        assert_eq!(parse_times_ms("500ms..2s"), Ok(Times(500..=2_000)));
-        assert_eq!(parse_times_ms("2s"), Ok(Times(2_000..=2_000)));
-        assert_eq!(parse_percents("20..80"), Ok(Percents(20..=80)));
+        assert_eq!(parse_duration_range("500ms..2s"), Ok(DurationRange(500..=2_000)));
+        assert_eq!(parse_duration_range("2s"), Ok(DurationRange(2_000..=2_000)));
+        assert_eq!(parse_percent_range("20..80"), Ok(PercentRange(20..=80)));
         for wrong in ["3s..1s", "..", "1s..", "..1s", "1s...2s", "1s..2s..3s"] {
-            assert!(parse_times_ms(wrong).is_err(), "{wrong}");
+            assert!(parse_duration_range(wrong).is_err(), "{wrong}");
         }
         for wrong in ["101", "80..20", "-1", "x"] {
-            assert!(parse_percents(wrong).is_err(), "{wrong}");
+            assert!(parse_percent_range(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -1,13 +1,13 @@
 //! Builds the clients' workload from the command-line options, or picks the system's default.
 
 use anyhow::Result;
-use squall_workloads::{Kind, Options};
+use squall_workloads::{Options, WorkloadKind};
 
 use super::PlanArgs;
 use crate::exit::usage;
-use crate::plan::schedule::Aim;
-use crate::plan::schedule::profiles::Profile;
-use crate::plan::{MIXED, Mixed, WorkloadPlan, feeds};
+use crate::plan::schedule::TargetPolicy;
+use crate::plan::schedule::profiles::FaultProfile;
+use crate::plan::{MIXED, MixedWorkload, WorkloadPlan, feeds};
 use crate::report::stdout;
 use crate::systems::SystemPlan;
 
@@ -22,23 +22,25 @@ impl PlanArgs {
         system: &SystemPlan,
         seed: u64,
     ) -> Result<(WorkloadPlan, u32)> {
-        let options = self.load(system, seed);
-        let name = self.workload.as_deref().unwrap_or_else(|| usual(system, &options));
-        let (name, feeds) = feeds::of_workload(name, self.feeds, system, self.workload.is_none());
-        let is_crashed = Profile::named(self.faults()).is_some_and(|it| it.aim == Aim::CrashPoint);
+        let options = self.workload_options(system, seed);
+        let name = self.workload.as_deref().unwrap_or_else(|| default_workload(system, &options));
+        let (name, feeds) =
+            feeds::resolve_workload_and_feeds(name, self.feeds, system, self.workload.is_none());
+        let has_crash_points = FaultProfile::named(self.faults_spec())
+            .is_some_and(|it| it.aim == TargetPolicy::CrashPoint);
         let options = match self.ops_per_key {
-            None if is_crashed => Options { ops_per_key: OPS_PER_KEY_AT_CRASHES, ..options },
+            None if has_crash_points => Options { ops_per_key: OPS_PER_KEY_AT_CRASHES, ..options },
             _ => options,
         };
         if name == MIXED {
-            if system.settings().is_elsewhere() {
+            if system.settings().is_external() {
                 return Err(usage(
                     "--workload mixed: a running cluster can only be tested with one workload at \
                      a time",
                     "",
                 ));
             }
-            return Ok((Mixed::draw(system, &options, seed).into(), feeds));
+            return Ok((MixedWorkload::generate(system, &options, seed).into(), feeds));
         }
         let workload = WorkloadPlan::named(name, options).ok_or_else(|| {
             usage(format!("--workload {name}: unknown workload"), "see `squall list workloads`")
@@ -47,14 +49,14 @@ impl PlanArgs {
     }
 
     /// Returns the workload options, with the rate capped at the system's maximum.
-    fn load(&self, system: &SystemPlan, seed: u64) -> Options {
+    fn workload_options(&self, system: &SystemPlan, seed: u64) -> Options {
         let rate = match system.settings().rate_max() {
-            Some(most) if self.rate == 0 => most,
-            Some(most) => self.rate.min(most),
+            Some(max_rate) if self.rate == 0 => max_rate,
+            Some(max_rate) => self.rate.min(max_rate),
             None => self.rate,
         };
         if rate != self.rate && self.rate != Options::default().rate {
-            stdout::note(&format!(
+            stdout::print_note(&format!(
                 "limiting the load to {rate} operations per second; raise `rate` in the cluster \
                  file to allow more"
             ));
@@ -77,20 +79,20 @@ impl PlanArgs {
 /// Returns the workload to use if none is named: what a cluster file declares, or `mixed` for
 /// Squall's own stores. Any load option selects a single workload instead, so that `--clients 3`
 /// means three clients in total.
-fn usual<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
+fn default_workload<'a>(system: &'a SystemPlan, options: &Options) -> &'a str {
     let settings = system.settings();
     if let SystemPlan::ClusterFile(file) = system
         && let Some(named) = &file.cluster.usual.workload
     {
         return named;
     }
-    let is_own = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
-    let is_shaped = *options != Options { seed: options.seed, ..Options::default() };
+    let is_built_in = matches!(system, SystemPlan::Quorum(_) | SystemPlan::Raft(_));
+    let has_load_options = *options != Options { seed: options.seed, ..Options::default() };
     match settings.declared_workloads().as_deref() {
-        Some([first, _, ..]) if settings.is_elsewhere() => first,
+        Some([first, _, ..]) if settings.is_external() => first,
         Some([_, _, ..]) => MIXED,
         Some([only]) => only,
-        None if is_own && !is_shaped => MIXED,
-        Some([]) | None => Kind::Register.name(),
+        None if is_built_in && !has_load_options => MIXED,
+        Some([]) | None => WorkloadKind::Register.name(),
     }
 }

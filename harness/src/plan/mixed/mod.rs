@@ -12,21 +12,21 @@
 //! header         describes the workloads in the history header
 //! ```
 
-mod draw;
+mod generate;
 mod header;
-mod lull;
 mod open;
+mod quiet_period;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
-use squall_workloads::Retry;
+use squall_workloads::RetryPolicy;
 
-pub(crate) use self::header::POSTED;
-pub(crate) use self::open::LastPart;
-pub use self::open::OpenPart;
+pub(crate) use self::header::PINNED_CLIENTS_FIELD;
+pub(crate) use self::open::FinalReadPart;
+pub use self::open::OpenWorkloadPart;
 use super::{Bind, Plan, WorkloadPlan};
 use crate::seed::derived_seed;
 
@@ -35,12 +35,12 @@ pub(crate) const MIXED: &str = "mixed";
 
 /// A non-empty list of workloads that run side by side.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Vec<Strand>", into = "Vec<Strand>")]
-pub struct Mixed(Vec<Strand>);
+#[serde(try_from = "Vec<MixedPart>", into = "Vec<MixedPart>")]
+pub struct MixedWorkload(Vec<MixedPart>);
 
 /// One workload within a mixed workload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Strand {
+struct MixedPart {
     #[serde(flatten)]
     workload: WorkloadPlan,
     /// True if the clients are pinned to their nodes; half of them only read, and half only write.
@@ -52,13 +52,13 @@ struct Strand {
     posted: bool,
 }
 
-impl From<WorkloadPlan> for Strand {
-    fn from(workload: WorkloadPlan) -> Strand {
-        Strand { workload, posted: false }
+impl From<WorkloadPlan> for MixedPart {
+    fn from(workload: WorkloadPlan) -> MixedPart {
+        MixedPart { workload, posted: false }
     }
 }
 
-impl Strand {
+impl MixedPart {
     /// Returns a human-readable name that distinguishes this workload from the other parts.
     fn label(&self) -> String {
         let (name, options) = (self.workload.name(), self.workload.options());
@@ -71,54 +71,54 @@ impl Strand {
     }
 }
 
-impl TryFrom<Vec<Strand>> for Mixed {
+impl TryFrom<Vec<MixedPart>> for MixedWorkload {
     type Error = String;
 
-    fn try_from(strands: Vec<Strand>) -> Result<Mixed, String> {
-        if strands.is_empty() {
+    fn try_from(parts: Vec<MixedPart>) -> Result<MixedWorkload, String> {
+        if parts.is_empty() {
             return Err("`mixed` must list at least one workload".into());
         }
-        if strands.iter().any(|strand| matches!(strand.workload, WorkloadPlan::Mixed(_))) {
+        if parts.iter().any(|part| matches!(part.workload, WorkloadPlan::Mixed(_))) {
             return Err("a `mixed` workload cannot contain another `mixed` workload".into());
         }
-        if strands.iter().any(|strand| strand.posted && strand.workload.objects().is_none()) {
+        if parts.iter().any(|part| part.posted && part.workload.objects().is_none()) {
             return Err(
                 "`posted` (pin clients to nodes) can be set only for the workloads `register`, \
                  `counter` and `set`"
                     .into(),
             );
         }
-        Ok(Mixed(strands))
+        Ok(MixedWorkload(parts))
     }
 }
 
-impl From<Mixed> for Vec<Strand> {
-    fn from(Mixed(strands): Mixed) -> Vec<Strand> {
-        strands
+impl From<MixedWorkload> for Vec<MixedPart> {
+    fn from(MixedWorkload(parts): MixedWorkload) -> Vec<MixedPart> {
+        parts
     }
 }
 
-impl TryFrom<Vec<WorkloadPlan>> for Mixed {
+impl TryFrom<Vec<WorkloadPlan>> for MixedWorkload {
     type Error = String;
 
-    fn try_from(parts: Vec<WorkloadPlan>) -> Result<Mixed, String> {
-        Mixed::try_from(parts.into_iter().map(Strand::from).collect::<Vec<_>>())
+    fn try_from(parts: Vec<WorkloadPlan>) -> Result<MixedWorkload, String> {
+        MixedWorkload::try_from(parts.into_iter().map(MixedPart::from).collect::<Vec<_>>())
     }
 }
 
-impl From<Mixed> for Vec<WorkloadPlan> {
-    fn from(Mixed(strands): Mixed) -> Vec<WorkloadPlan> {
-        strands.into_iter().map(|strand| strand.workload).collect()
+impl From<MixedWorkload> for Vec<WorkloadPlan> {
+    fn from(MixedWorkload(parts): MixedWorkload) -> Vec<WorkloadPlan> {
+        parts.into_iter().map(|part| part.workload).collect()
     }
 }
 
-impl From<Mixed> for WorkloadPlan {
-    fn from(mixed: Mixed) -> WorkloadPlan {
+impl From<MixedWorkload> for WorkloadPlan {
+    fn from(mixed: MixedWorkload) -> WorkloadPlan {
         WorkloadPlan::Mixed(mixed)
     }
 }
 
-impl JsonSchema for Mixed {
+impl JsonSchema for MixedWorkload {
     fn schema_name() -> Cow<'static, str> {
         "Mixed".into()
     }
@@ -140,10 +140,10 @@ impl JsonSchema for Mixed {
     }
 }
 
-impl Mixed {
+impl MixedWorkload {
     /// Returns the component workloads, in order.
     pub(super) fn parts(&self) -> impl Iterator<Item = &WorkloadPlan> {
-        self.0.iter().map(|strand| &strand.workload)
+        self.0.iter().map(|part| &part.workload)
     }
 
     pub(super) fn first(&self) -> &WorkloadPlan {
@@ -156,71 +156,72 @@ impl Mixed {
 
     /// Gives the first workload `seed`, and each of the others a seed derived from it.
     pub(super) fn set_seed(&mut self, seed: u64) {
-        for (number, strand) in (0..).zip(&mut self.0) {
-            let own = if number == 0 { seed } else { derived_seed(seed, number) };
-            strand.workload.options_mut().seed = own;
+        for (number, part) in (0..).zip(&mut self.0) {
+            let part_seed = if number == 0 { seed } else { derived_seed(seed, number) };
+            part.workload.options_mut().seed = part_seed;
         }
     }
 
     /// Sets the rate of the first workload, and scales the others in proportion.
     pub(super) fn set_rate(&mut self, rate: u32) {
         let before = u64::from(self.first().options().rate).max(1);
-        for strand in &mut self.0 {
-            let own = &mut strand.workload.options_mut().rate;
-            let scaled = u64::from(*own) * u64::from(rate) / before;
-            *own = u32::try_from(scaled).unwrap_or(u32::MAX).max(draw::RATE_MIN.min(*own));
+        for part in &mut self.0 {
+            let part_rate = &mut part.workload.options_mut().rate;
+            let scaled = u64::from(*part_rate) * u64::from(rate) / before;
+            *part_rate =
+                u32::try_from(scaled).unwrap_or(u32::MAX).max(generate::RATE_MIN.min(*part_rate));
         }
         self.first_mut().options_mut().rate = rate;
     }
 
     /// Returns the human-readable name of each component workload.
     pub(crate) fn labels(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(Strand::label)
+        self.0.iter().map(MixedPart::label)
     }
 
     /// Returns this workload without the part called `label`, or `None` if no part remains.
-    pub(crate) fn without(&self, label: &str, seed: u64) -> Option<WorkloadPlan> {
-        let others = self.0.iter().filter(|strand| strand.label() != label);
+    pub(crate) fn without_part(&self, label: &str, seed: u64) -> Option<WorkloadPlan> {
+        let others = self.0.iter().filter(|part| part.label() != label);
         let mut workload = match &others.cloned().collect::<Vec<_>>()[..] {
             [] => return None,
-            [Strand { workload, posted: false }] => workload.clone(),
-            others => Mixed(others.to_vec()).into(),
+            [MixedPart { workload, posted: false }] => workload.clone(),
+            others => MixedWorkload(others.to_vec()).into(),
         };
         workload.set_seed(seed);
         Some(workload)
     }
 
     /// Returns the range of client indices of each component workload.
-    fn clients(&self) -> impl Iterator<Item = Range<u32>> {
+    fn client_ranges(&self) -> impl Iterator<Item = Range<u32>> {
         self.parts().scan(0, |first, part| {
-            let own = *first..*first + part.clients();
-            *first = own.end;
-            Some(own)
+            let range = *first..*first + part.clients();
+            *first = range.end;
+            Some(range)
         })
     }
 
     /// Returns the part that `client` belongs to, and that part's range of clients.
-    fn of_client(&self, client: u32) -> Option<(&Strand, Range<u32>)> {
-        self.0.iter().zip(self.clients()).find(|(_, clients)| clients.contains(&client))
+    fn part_for_client(&self, client: u32) -> Option<(&MixedPart, Range<u32>)> {
+        self.0.iter().zip(self.client_ranges()).find(|(_, clients)| clients.contains(&client))
     }
 }
 
 impl Plan {
     /// Returns the retry policy of `client`, which depends on its workload.
-    pub(crate) fn retry_of(&self, client: u32) -> Retry {
+    pub(crate) fn client_retry(&self, client: u32) -> RetryPolicy {
         let WorkloadPlan::Mixed(mixed) = &self.workload else { return self.retry() };
-        match mixed.of_client(client) {
+        match mixed.part_for_client(client) {
             Some((_, clients)) if clients.start == 0 => self.retry(),
-            Some((strand, _)) => strand.workload.options().retry,
-            None => Retry::None,
+            Some((part, _)) => part.workload.options().retry,
+            None => RetryPolicy::None,
         }
     }
 
     /// Returns the node selection policy of `client`, and the index that determines its first node.
-    pub(crate) fn bind_of(&self, client: u32) -> (Bind, u32) {
+    pub(crate) fn client_binding(&self, client: u32) -> (Bind, u32) {
         let WorkloadPlan::Mixed(mixed) = &self.workload else { return (self.bind, client) };
-        match mixed.of_client(client) {
-            Some((strand, clients)) if strand.posted => (Bind::Node, (client - clients.start) / 2),
+        match mixed.part_for_client(client) {
+            Some((part, clients)) if part.posted => (Bind::Node, (client - clients.start) / 2),
             _ => (self.bind, client),
         }
     }

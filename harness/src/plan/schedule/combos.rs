@@ -12,76 +12,77 @@ use serde::Deserialize;
 use serde_json::Value;
 use squall_nemeses::Fault;
 
-use super::when::When;
-use crate::codec::{self, Written};
-use crate::plan::{INJECTIONS_MAX, Injection, Timing, node_names};
+use super::trigger::FaultTrigger;
+use crate::codec::{self, SourceDocument};
+use crate::plan::{INJECTIONS_MAX, Injection, RunTiming, node_names};
 use crate::seed::{generator, shuffle};
 use crate::systems::SystemPlan;
 
 /// Gap between the end of one combination and the start of the next.
-const REST_MS: std::ops::RangeInclusive<u64> = 250..=450;
+const GAP_MS: std::ops::RangeInclusive<u64> = 250..=450;
 
 /// Failover time that the timings in `combos.toml` assume.
-const TAKES_OVER_MS: u64 = 300;
+const BASE_FAILOVER_MS: u64 = 300;
 
 /// Settling time of a store with that failover time.
-const SETTLES_IN_MS: u64 = 1_150;
+const BASE_SETTLE_MS: u64 = 1_150;
 
 /// Maximum scale factor for the timings, in percent; three combinations still fit in a minute.
-const STRETCH_MAX: u64 = 700;
+const SCALE_PERCENT_MAX: u64 = 700;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Table {
-    combo: Vec<Combo>,
+struct ComboFile {
+    combo: Vec<FaultCombo>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Combo {
+struct FaultCombo {
     /// Minimum number of nodes; three by default.
     nodes_min: Option<u32>,
     /// Extra time that the store needs to recover afterwards.
     #[serde(default)]
     rests_ms: u64,
-    step: Vec<Step>,
+    step: Vec<ComboStep>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Step {
+struct ComboStep {
     at_ms: (u64, u64),
     for_ms: (u64, u64),
-    when: Option<When>,
+    when: Option<FaultTrigger>,
     faults: Vec<Value>,
 }
 
-static COMBOS: LazyLock<Vec<Combo>> = LazyLock::new(|| {
-    let table = Written::toml(include_str!("combos.toml")).and_then(|text| text.read::<Table>());
+static COMBOS: LazyLock<Vec<FaultCombo>> = LazyLock::new(|| {
+    let table = SourceDocument::from_toml(include_str!("combos.toml"))
+        .and_then(|text| text.deserialise::<ComboFile>());
     table.expect("a test reads the table").combo
 });
 
 /// Returns the factor, in percent, by which the timings are scaled for `system`.
-fn stretch(system: &SystemPlan, slot_ms: u64) -> u64 {
-    let percent = match system.settings().rhythm() {
-        Some(rhythm) => 100 * rhythm.takes_over_ms / TAKES_OVER_MS,
-        None => 100 * slot_ms / SETTLES_IN_MS,
+fn time_scale_percent(system: &SystemPlan, slot_ms: u64) -> u64 {
+    let percent = match system.settings().recovery_times() {
+        Some(rhythm) => 100 * rhythm.failover_ms / BASE_FAILOVER_MS,
+        None => 100 * slot_ms / BASE_SETTLE_MS,
     };
-    percent.clamp(100, STRETCH_MAX)
+    percent.clamp(100, SCALE_PERCENT_MAX)
 }
 
 /// Parses a fault from `combos.toml`, scaling all its times by `percent`.
-fn stretched(fault: &Value, percent: u64) -> Fault {
-    fn walk(value: &mut Value, percent: u64) {
+fn scaled_fault(fault: &Value, percent: u64) -> Fault {
+    fn scale_times(value: &mut Value, percent: u64) {
         for (name, field) in value.as_object_mut().into_iter().flatten() {
             match field.as_u64().filter(|_| name.ends_with("_us") || name.ends_with("_ms")) {
                 Some(time) => *field = (time * percent / 100).into(),
-                None => walk(field, percent),
+                None => scale_times(field, percent),
             }
         }
     }
     let mut fault = fault.clone();
-    walk(&mut fault, percent);
+    scale_times(&mut fault, percent);
     codec::from_value(&fault).expect("a test reads every fault of the table")
 }
 
@@ -90,27 +91,31 @@ fn stretched(fault: &Value, percent: u64) -> Fault {
 ///
 /// # Errors
 /// If no combination suits the system or fits into the fault phase.
-pub(super) fn draw(
+pub(super) fn generate(
     seed: u64,
     (system, slot_ms): (&SystemPlan, u64),
-    timing: &Timing,
+    timing: &RunTiming,
     kinds: &[String],
 ) -> Result<Vec<Injection>, String> {
-    let (percent, capabilities) = (stretch(system, slot_ms), system.capabilities());
+    let (percent, capabilities) = (time_scale_percent(system, slot_ms), system.capabilities());
     let is_possible = |fault: &Fault| {
         kinds.iter().any(|kind| kind == fault.kind())
-            && fault.asks().needs().iter().all(|need| capabilities.contains(need))
+            && fault
+                .role_query()
+                .required_capabilities()
+                .iter()
+                .all(|need| capabilities.contains(need))
     };
-    let faults_of = |step: &Step| {
-        let all = step.faults.iter().map(|fault| stretched(fault, percent));
+    let possible_faults = |step: &ComboStep| {
+        let all = step.faults.iter().map(|fault| scaled_fault(fault, percent));
         all.filter(is_possible).collect::<Vec<Fault>>()
     };
-    let fits = |combo: &&Combo| {
+    let fits = |combo: &&FaultCombo| {
         system.nodes() >= combo.nodes_min.unwrap_or(3)
-            && combo.step.iter().all(|step| !faults_of(step).is_empty())
+            && combo.step.iter().all(|step| !possible_faults(step).is_empty())
     };
-    let all: Vec<&Combo> = COMBOS.iter().filter(fits).collect();
-    let returns_ms = system.settings().rhythm().map_or(0, |rhythm| rhythm.returns_ms);
+    let all: Vec<&FaultCombo> = COMBOS.iter().filter(fits).collect();
+    let returns_ms = system.settings().recovery_times().map_or(0, |rhythm| rhythm.restart_ms);
     let mut rng = generator(seed, "schedule.combos");
     let (mut at_ms, end_ms) = (timing.warm_up_ms, timing.warm_up_ms + timing.storm_ms);
     let (mut schedule, mut round) = (Vec::new(), Vec::new());
@@ -120,27 +125,27 @@ pub(super) fn draw(
             shuffle(&mut round, &mut rng);
         }
         // Near the end of the fault phase, a shorter combination may still fit.
-        let length_ms = |combo: &Combo| {
+        let length_ms = |combo: &FaultCombo| {
             let ends = combo.step.iter().map(|step| step.at_ms.1 + step.for_ms.1);
             ends.max().unwrap_or(0) * percent / 100
         };
         let next = round.iter().rposition(|combo| at_ms + length_ms(combo) <= end_ms);
-        let Some(combo) = next.map(|place| round.remove(place)) else { break };
+        let Some(combo) = next.map(|index| round.remove(index)) else { break };
         let began_ms = at_ms;
         for step in &combo.step {
             let mut time = |(least, most)| rng.random_range(least..=most) * percent / 100;
-            let (own_ms, for_ms) = (began_ms + time(step.at_ms), time(step.for_ms));
-            let mut faults = faults_of(step);
+            let (start_ms, for_ms) = (began_ms + time(step.at_ms), time(step.for_ms));
+            let mut faults = possible_faults(step);
             let mut fault = faults.swap_remove(rng.random_range(0..faults.len()));
-            if let Some(order) = fault.open_order() {
+            if let Some(order) = fault.unset_order_mut() {
                 *order = node_names(system.nodes());
                 shuffle(order, &mut rng);
             }
             let (id, when) = (schedule.len() as u64, step.when.clone());
-            schedule.push(Injection { id, at_ms: own_ms, for_ms, when, fault, struck: None });
-            at_ms = at_ms.max(own_ms + for_ms);
+            schedule.push(Injection { id, at_ms: start_ms, for_ms, when, fault, struck: None });
+            at_ms = at_ms.max(start_ms + for_ms);
         }
-        at_ms += rng.random_range(REST_MS) + returns_ms.max(combo.rests_ms * percent / 100);
+        at_ms += rng.random_range(GAP_MS) + returns_ms.max(combo.rests_ms * percent / 100);
     }
     match (schedule.is_empty(), all.is_empty()) {
         (false, _) => Ok(schedule),
@@ -160,20 +165,21 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::options::plan::of_words;
+    use crate::options::plan::plan_from_args;
     use crate::plan::Plan;
-    use crate::plan::schedule::profiles::Profile;
+    use crate::plan::schedule::profiles::FaultProfile;
 
-    fn plan(words: &str) -> Plan {
-        let words = format!("{words} --faults combos");
-        of_words(&words.split(' ').map(str::to_owned).collect::<Vec<_>>()).expect("a valid plan")
+    fn plan(args: &str) -> Plan {
+        let args = format!("{args} --faults combos");
+        plan_from_args(&args.split(' ').map(str::to_owned).collect::<Vec<_>>())
+            .expect("a valid plan")
     }
 
     #[test]
     fn the_profile_lists_the_kinds_of_the_table() {
         let faults = COMBOS.iter().flat_map(|combo| &combo.step).flat_map(|step| &step.faults);
-        let kinds: BTreeSet<&str> = faults.map(|fault| stretched(fault, 100).kind()).collect();
-        let listed = Profile::named("combos").expect("it is a profile").kinds;
+        let kinds: BTreeSet<&str> = faults.map(|fault| scaled_fault(fault, 100).kind()).collect();
+        let listed = FaultProfile::named("combos").expect("it is a profile").kinds;
         assert_eq!(kinds, listed.iter().copied().collect());
     }
 
@@ -193,7 +199,7 @@ mod tests {
     fn a_slow_store_gets_slow_faults() {
         let delay =
             serde_json::json!({ "delay": { "on": "everywhere", "quality": { "delay_us": 30 } } });
-        assert_eq!(codec::value(&stretched(&delay, 300))["delay"]["quality"]["delay_us"], 90);
+        assert_eq!(codec::to_value(&scaled_fault(&delay, 300))["delay"]["quality"]["delay_us"], 90);
         let faults = |store: &str| plan(&format!("{store} --seed 1 --time 60s")).schedule.len();
         assert!(faults("etcd") < faults("raft"));
     }

@@ -11,49 +11,49 @@ pub mod packet;
 pub mod profiles;
 #[cfg(test)]
 mod tests;
-pub mod when;
+pub mod trigger;
 
 use std::ops::RangeInclusive;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use squall_nemeses::fault::disk::power::{Hits, Power};
-use squall_nemeses::{Capability, Dice, Fault, TargetChoice, Topology};
+use squall_nemeses::fault::disk::power::{PowerLossFault, PowerLossScope};
+use squall_nemeses::{Capability, Fault, FaultRng, TargetChoice, Topology};
 
-use self::when::When;
-use crate::plan::{INJECTIONS_MAX, Injection, Timing, node_names};
+use self::trigger::FaultTrigger;
+use crate::plan::{INJECTIONS_MAX, Injection, RunTiming, node_names};
 pub use crate::seed::generator;
 use crate::seed::shuffle;
 use crate::systems::SystemPlan;
-use crate::systems::rhythm::Rhythm;
+use crate::systems::recovery_times::StoreRecoveryTimes;
 
 /// Interval between injections if only their duration is given; about the length of a slot.
-const EVERY_MS: RangeInclusive<u64> = 1_000..=2_400;
+const DEFAULT_INTERVAL_MS: RangeInclusive<u64> = 1_000..=2_400;
 /// Duration of a fault if only the interval is given; similar to that of slotted faults.
-const FOR_MS: RangeInclusive<u64> = 750..=1_700;
+const DEFAULT_DURATION_MS: RangeInclusive<u64> = 750..=1_700;
 
 /// The parameters from which a fault schedule is generated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Recipe {
+pub struct ScheduleRecipe {
     /// Fault kinds to inject; every kind is used once before any is repeated.
     pub kinds: Vec<String>,
     /// True if every kind must appear, because the user named them. Otherwise a short fault phase
     /// gets a subset.
     pub all: bool,
     /// Policy for choosing the targets.
-    pub aim: Aim,
+    pub aim: TargetPolicy,
     /// Interval between injections, in ms. If neither this nor a duration is given, the fault phase
     /// is divided into equal slots with one fault each.
     pub every_ms: Option<RangeInclusive<u64>>,
     /// Duration of each fault.
-    pub lasts: Lasts,
+    pub lasts: FaultDuration,
     /// Range of intensities, from 0 (a kind's mildest parameters) to 100 (its harshest).
     pub intensity: RangeInclusive<u32>,
 }
 
 /// Policy for choosing the nodes that a schedule's faults target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Aim {
+pub enum TargetPolicy {
     /// Each fault chooses its own random targets.
     Drawn,
     /// The node that is the leader when the fault is injected.
@@ -74,7 +74,7 @@ pub enum Aim {
 
 /// Duration of the faults in a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Lasts {
+pub enum FaultDuration {
     /// A default duration that suits the intervals between faults.
     Suggested,
     /// A random duration in this range, in milliseconds.
@@ -83,45 +83,45 @@ pub enum Lasts {
     Storm,
 }
 
-impl From<Vec<String>> for Recipe {
+impl From<Vec<String>> for ScheduleRecipe {
     /// Requires all of `kinds`, in equal slots, with any intensity and random targets.
-    fn from(kinds: Vec<String>) -> Recipe {
-        Recipe {
+    fn from(kinds: Vec<String>) -> ScheduleRecipe {
+        ScheduleRecipe {
             kinds,
             all: true,
-            aim: Aim::Drawn,
+            aim: TargetPolicy::Drawn,
             every_ms: None,
-            lasts: Lasts::Suggested,
+            lasts: FaultDuration::Suggested,
             intensity: 0..=100,
         }
     }
 }
 
 /// Start time and duration of a fault, in milliseconds.
-type Period = (u64, u64);
+type FaultPeriod = (u64, u64);
 
 /// Generates a fault schedule for a system and its topology, if it has one.
 ///
 /// # Errors
 /// If the fault phase is too short for all required kinds, or would have more than
 /// [`INJECTIONS_MAX`] faults.
-pub fn draw(
+pub fn generate(
     seed: u64,
     (system, topology): (&SystemPlan, Option<&Topology>),
-    timing: &Timing,
-    recipe: &Recipe,
+    timing: &RunTiming,
+    recipe: &ScheduleRecipe,
 ) -> Result<Vec<Injection>, String> {
     if recipe.kinds.is_empty() {
         return Ok(Vec::new());
     }
-    let latency_ms = topology.map_or(0, Topology::farthest_us).div_ceil(1_000);
-    let slot_ms = system.settings().settles_in_ms(latency_ms);
-    if recipe.aim == Aim::Combined {
-        return combos::draw(seed, (system, slot_ms), timing, &recipe.kinds);
+    let latency_ms = topology.map_or(0, Topology::max_latency_us).div_ceil(1_000);
+    let slot_ms = system.settings().settle_time_ms(latency_ms);
+    if recipe.aim == TargetPolicy::Combined {
+        return combos::generate(seed, (system, slot_ms), timing, &recipe.kinds);
     }
-    let rhythm = system.settings().rhythm();
-    let mut times = generator(seed, "schedule.times");
-    let periods = draw_hours(&mut times, timing, recipe, (slot_ms, rhythm));
+    let rhythm = system.settings().recovery_times();
+    let mut time_rng = generator(seed, "schedule.times");
+    let periods = generate_periods(&mut time_rng, timing, recipe, (slot_ms, rhythm));
     if recipe.all && periods.len() < recipe.kinds.len() {
         return Err(format!(
             "the fault phase of {} ms has room for only {} faults, but {} kinds of faults were \
@@ -133,49 +133,55 @@ pub fn draw(
     }
     let nodes = node_names(system.nodes());
     let capabilities = system.capabilities();
-    let mut kinds = generator(seed, "schedule.kinds");
-    let mut aims = generator(seed, "schedule.aims");
-    let mut figures = generator(seed, "schedule.targets");
-    let mut dice = Dice::new(&nodes, &capabilities, &mut figures);
-    dice.topology = topology;
-    dice.intensity = recipe.intensity.clone();
-    let one_node = nodes[aims.random_range(0..nodes.len())].clone();
+    let mut kind_rng = generator(seed, "schedule.kinds");
+    let mut target_rng = generator(seed, "schedule.aims");
+    let mut parameter_rng = generator(seed, "schedule.targets");
+    let mut fault_rng = FaultRng::new(&nodes, &capabilities, &mut parameter_rng);
+    fault_rng.topology = topology;
+    fault_rng.intensity = recipe.intensity.clone();
+    let one_node = nodes[target_rng.random_range(0..nodes.len())].clone();
     // For a store with a known failover time, aim most faults at the leader to exercise failover.
-    let hunts = recipe.aim == Aim::Drawn
-        && rhythm.is_some_and(|rhythm| rhythm.takes_over_ms > 0)
+    let targets_leader = recipe.aim == TargetPolicy::Drawn
+        && rhythm.is_some_and(|rhythm| rhythm.failover_ms > 0)
         && capabilities.contains(&Capability::Leader);
     // With crash points, membership changes only serve to reach more of them. Only `raft` gets
     // them, since other stores need seconds without faults to complete one.
-    let is_beside = |kind: &str| {
-        recipe.aim == Aim::CrashPoint && kind == "membership" && recipe.kinds.len() > 1
+    let is_background = |kind: &str| {
+        recipe.aim == TargetPolicy::CrashPoint && kind == "membership" && recipe.kinds.len() > 1
     };
-    let changes_members =
-        recipe.kinds.iter().any(|kind| is_beside(kind)) && matches!(system, SystemPlan::Raft(_));
+    let changes_members = recipe.kinds.iter().any(|kind| is_background(kind))
+        && matches!(system, SystemPlan::Raft(_));
     let mut round: Vec<&String> = Vec::new();
     let mut schedule = Vec::new();
-    for (place, (at_ms, for_ms)) in periods.into_iter().enumerate() {
+    for (index, (at_ms, for_ms)) in periods.into_iter().enumerate() {
         if round.is_empty() {
-            round = recipe.kinds.iter().filter(|kind| !is_beside(kind)).collect();
-            shuffle(&mut round, &mut kinds);
+            round = recipe.kinds.iter().filter(|kind| !is_background(kind)).collect();
+            shuffle(&mut round, &mut kind_rng);
         }
         let kind = round.pop().expect("a round was just dealt");
         // A power failure loses the most data when it hits several nodes at once.
         let is_blackout = matches!(kind.as_str(), "power" | "torn");
-        let aim = if hunts && place % 4 != 3 && !is_blackout { Aim::Leader } else { recipe.aim };
-        for aim in aims_of(aim, &nodes, &one_node, &mut aims) {
-            dice.aim = aim;
+        let aim = if targets_leader && index % 4 != 3 && !is_blackout {
+            TargetPolicy::Leader
+        } else {
+            recipe.aim
+        };
+        for aim in period_targets(aim, &nodes, &one_node, &mut target_rng) {
+            fault_rng.aim = aim;
             schedule.push(Injection {
                 id: schedule.len() as u64,
                 at_ms,
                 for_ms,
-                when: (recipe.aim == Aim::CrashPoint).then_some(When::CrashPoint {}),
-                fault: as_aimed(recipe.aim, Fault::draw(kind, &mut dice)),
+                when: (recipe.aim == TargetPolicy::CrashPoint)
+                    .then_some(FaultTrigger::CrashPoint {}),
+                fault: apply_target_policy(recipe.aim, Fault::generate(kind, &mut fault_rng)),
                 struck: None,
             });
         }
-        if changes_members && place % 3 == 1 {
-            dice.aim = None;
-            let (id, fault) = (schedule.len() as u64, Fault::draw("membership", &mut dice));
+        if changes_members && index % 3 == 1 {
+            fault_rng.aim = None;
+            let (id, fault) =
+                (schedule.len() as u64, Fault::generate("membership", &mut fault_rng));
             schedule.push(Injection { id, at_ms, for_ms, when: None, fault, struck: None });
         }
         if schedule.len() > INJECTIONS_MAX {
@@ -191,36 +197,38 @@ pub fn draw(
 
 /// Adjusts a power failure's targets to the policy. At a crash point it hits only the blocked node,
 /// because the other nodes' disks cannot be queried meanwhile.
-fn as_aimed(aim: Aim, fault: Fault) -> Fault {
+fn apply_target_policy(policy: TargetPolicy, fault: Fault) -> Fault {
     match fault {
-        Fault::Power(_) if aim == Aim::All => Fault::Power(Power { hits: Hits::All }),
-        Fault::Power(Power { hits: Hits::Majority(_) | Hits::Minority(_) | Hits::All })
-            if aim == Aim::CrashPoint =>
-        {
-            Fault::Power(Power { hits: Hits::One(TargetChoice::Source) })
+        Fault::Power(_) if policy == TargetPolicy::All => {
+            Fault::Power(PowerLossFault { hits: PowerLossScope::All })
+        }
+        Fault::Power(PowerLossFault {
+            hits: PowerLossScope::Majority(_) | PowerLossScope::Minority(_) | PowerLossScope::All,
+        }) if policy == TargetPolicy::CrashPoint => {
+            Fault::Power(PowerLossFault { hits: PowerLossScope::One(TargetChoice::Source) })
         }
         other => other,
     }
 }
 
 /// Returns one target for each fault of a period; `None` lets the fault choose at random.
-fn aims_of(
-    aim: Aim,
+fn period_targets(
+    policy: TargetPolicy,
     nodes: &[String],
     one_node: &str,
     rng: &mut ChaCha8Rng,
 ) -> Vec<Option<TargetChoice>> {
     let majority = nodes.len() / 2 + 1;
-    let n_together = match aim {
-        Aim::Drawn | Aim::All | Aim::Combined => return vec![None],
-        Aim::Leader => return vec![Some(TargetChoice::Leader)],
+    let n_together = match policy {
+        TargetPolicy::Drawn | TargetPolicy::All | TargetPolicy::Combined => return vec![None],
+        TargetPolicy::Leader => return vec![Some(TargetChoice::Leader)],
         // The second fault stays armed through the election and the restart that the first one
         // causes.
-        Aim::CrashPoint => return vec![Some(TargetChoice::Source); 2],
-        Aim::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],
-        Aim::Minority => nodes.len() - majority,
+        TargetPolicy::CrashPoint => return vec![Some(TargetChoice::Source); 2],
+        TargetPolicy::OneNode => return vec![Some(TargetChoice::Node(one_node.to_owned()))],
+        TargetPolicy::Minority => nodes.len() - majority,
         // With an even number of nodes, half of them is enough.
-        Aim::Majority => nodes.len() - majority + 1,
+        TargetPolicy::Majority => nodes.len() - majority + 1,
     };
     let mut order: Vec<&String> = nodes.iter().collect();
     shuffle(&mut order, rng);
@@ -229,24 +237,26 @@ fn aims_of(
 }
 
 /// Generates the start and duration of every fault, stopping at one more than a plan may have.
-fn draw_hours(
+fn generate_periods(
     rng: &mut ChaCha8Rng,
-    timing: &Timing,
-    recipe: &Recipe,
-    slots: (u64, Option<Rhythm>),
-) -> Vec<Period> {
+    timing: &RunTiming,
+    recipe: &ScheduleRecipe,
+    slots: (u64, Option<StoreRecoveryTimes>),
+) -> Vec<FaultPeriod> {
     let end_ms = timing.warm_up_ms + timing.storm_ms;
-    let lasts_ms = match (&recipe.lasts, &recipe.every_ms) {
-        (Lasts::Storm, _) => return vec![(timing.warm_up_ms, timing.storm_ms)],
-        (Lasts::Suggested, None) => return draw_slots(rng, timing, recipe, slots),
-        (Lasts::Suggested, Some(_)) => FOR_MS,
-        (Lasts::Between(lasts_ms), _) => lasts_ms.clone(),
+    let duration_ms = match (&recipe.lasts, &recipe.every_ms) {
+        (FaultDuration::Storm, _) => return vec![(timing.warm_up_ms, timing.storm_ms)],
+        (FaultDuration::Suggested, None) => {
+            return generate_slotted_periods(rng, timing, recipe, slots);
+        }
+        (FaultDuration::Suggested, Some(_)) => DEFAULT_DURATION_MS,
+        (FaultDuration::Between(duration_ms), _) => duration_ms.clone(),
     };
-    let every_ms = recipe.every_ms.clone().unwrap_or(EVERY_MS);
+    let every_ms = recipe.every_ms.clone().unwrap_or(DEFAULT_INTERVAL_MS);
     let mut periods = Vec::new();
     let mut at_ms = timing.warm_up_ms;
     while at_ms < end_ms && periods.len() <= INJECTIONS_MAX {
-        let for_ms = rng.random_range(lasts_ms.clone()).min(end_ms - at_ms);
+        let for_ms = rng.random_range(duration_ms.clone()).min(end_ms - at_ms);
         periods.push((at_ms, for_ms));
         at_ms += rng.random_range(every_ms.clone()).max(1);
     }
@@ -257,36 +267,44 @@ fn draw_hours(
 /// slot and may start late, so neighbours sometimes overlap. There are at least as many slots as
 /// kinds, unless the kinds are implicit and do not all fit. If the store's recovery times are known
 /// and fit in a slot, faults last as long as it needs and do not overlap.
-fn draw_slots(
+fn generate_slotted_periods(
     rng: &mut ChaCha8Rng,
-    timing: &Timing,
-    recipe: &Recipe,
-    (slot_ms, rhythm): (u64, Option<Rhythm>),
-) -> Vec<Period> {
+    timing: &RunTiming,
+    recipe: &ScheduleRecipe,
+    (slot_ms, rhythm): (u64, Option<StoreRecoveryTimes>),
+) -> Vec<FaultPeriod> {
     let n_kinds = recipe.kinds.len() as u64;
     // Much shorter slots leave no time to elect a leader, which makes the run vacuous. Allow them
     // only if the user named the kinds.
-    let room = if recipe.all { n_kinds } else { timing.storm_ms / (slot_ms * 7 / 8) };
-    let count = (timing.storm_ms / slot_ms).max(n_kinds.min(room)).max(1);
+    let max_slots = if recipe.all { n_kinds } else { timing.storm_ms / (slot_ms * 7 / 8) };
+    let count = (timing.storm_ms / slot_ms).max(n_kinds.min(max_slots)).max(1);
     let slot_ms = timing.storm_ms / count;
     let end_ms = timing.warm_up_ms + timing.storm_ms;
     // Even if a slot is too short for the node to restart, a fault should outlast a failover.
-    let least_ms = rhythm.filter(|it| it.takes_over_ms > 0).map_or(0, |it| *it.lasts_ms().start());
+    let min_duration_ms =
+        rhythm.filter(|it| it.failover_ms > 0).map_or(0, |it| *it.fault_duration_ms().start());
     let rhythm = rhythm.filter(|rhythm| slot_ms >= rhythm.cycle_ms());
-    let period = |place: u64| {
+    let period = |index: u64| {
         if let Some(rhythm) = rhythm {
-            let for_ms = rng.random_range(rhythm.lasts_ms());
+            let for_ms = rng.random_range(rhythm.fault_duration_ms());
             let room_ms = slot_ms - rhythm.cycle_ms();
-            let at_ms = timing.warm_up_ms + place * slot_ms + rng.random_range(0..=room_ms);
+            let at_ms = timing.warm_up_ms + index * slot_ms + rng.random_range(0..=room_ms);
             return (at_ms, for_ms);
         }
-        let at_ms = timing.warm_up_ms + place * slot_ms + rng.random_range(0..=slot_ms * 3 / 10);
+        let at_ms = timing.warm_up_ms + index * slot_ms + rng.random_range(0..=slot_ms * 3 / 10);
         let for_ms = rng.random_range(slot_ms * 45 / 100..=slot_ms);
-        if least_ms > slot_ms {
+        if min_duration_ms > slot_ms {
             return (at_ms, for_ms.min(end_ms - at_ms));
         }
-        let at_ms = at_ms.min(timing.warm_up_ms + (place + 1) * slot_ms - least_ms);
-        (at_ms, for_ms.max(least_ms).min(end_ms - at_ms))
+        let at_ms = at_ms.min(timing.warm_up_ms + (index + 1) * slot_ms - min_duration_ms);
+        (at_ms, for_ms.max(min_duration_ms).min(end_ms - at_ms))
     };
     (0..count).map(period).collect()
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    FaultDuration as Lasts, ScheduleRecipe as Recipe, TargetPolicy as Aim, generate as draw,
+    trigger as when,
+};

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use crate::plan::Plan;
 
 /// Share of the fault phase without a majority from which clients can prove little.
-const MOST_PERCENT: u64 = 90;
+const OUTAGE_THRESHOLD_PERCENT: u64 = 90;
 
 /// The start or end of a fault that makes nodes unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Change {
+struct OutageEvent {
     at_ms: u64,
     /// Starts sort before ends at the same time, so that no fault ends before it has started.
     is_end: bool,
-    taken: Taken,
+    extent: OutageExtent,
 }
 
 /// Number of nodes that a fault makes unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Taken {
+enum OutageExtent {
     /// This many nodes, distinct from those that other faults hit.
     Nodes(usize),
     /// A failure domain of this size, whose nodes may also be down for other reasons.
@@ -27,19 +27,19 @@ enum Taken {
 
 /// Counts of the nodes that are unavailable at one moment.
 #[derive(Debug, Default)]
-struct Away {
+struct UnavailableNodes {
     nodes: usize,
     /// Number of active domain failures, by domain size.
     domains: BTreeMap<usize, usize>,
 }
 
-impl Away {
-    fn apply(&mut self, change: Change) {
-        match (change.taken, change.is_end) {
-            (Taken::Nodes(n), false) => self.nodes += n,
-            (Taken::Nodes(n), true) => self.nodes -= n,
-            (Taken::Domain(size), false) => *self.domains.entry(size).or_default() += 1,
-            (Taken::Domain(size), true) => {
+impl UnavailableNodes {
+    fn apply(&mut self, event: OutageEvent) {
+        match (event.extent, event.is_end) {
+            (OutageExtent::Nodes(n), false) => self.nodes += n,
+            (OutageExtent::Nodes(n), true) => self.nodes -= n,
+            (OutageExtent::Domain(size), false) => *self.domains.entry(size).or_default() += 1,
+            (OutageExtent::Domain(size), true) => {
                 if let Some(times) = self.domains.get_mut(&size) {
                     *times -= 1;
                 }
@@ -48,7 +48,7 @@ impl Away {
         }
     }
 
-    fn leaves_majority_of(&self, n_nodes: usize) -> bool {
+    fn leaves_majority(&self, n_nodes: usize) -> bool {
         let largest = self.domains.last_key_value().map_or(0, |(size, _)| *size);
         2 * n_nodes.saturating_sub(self.nodes.max(largest)) > n_nodes
     }
@@ -60,62 +60,65 @@ impl Away {
 /// since faults skip nodes that are already down, but a failed domain may contain any of them.
 pub fn without_majority_ms(plan: &Plan) -> Option<u64> {
     let without_ms = total_without_majority_ms(plan);
-    (without_ms * 100 >= plan.timing.storm_ms * MOST_PERCENT).then_some(without_ms)
+    (without_ms * 100 >= plan.timing.storm_ms * OUTAGE_THRESHOLD_PERCENT).then_some(without_ms)
 }
 
 /// Returns the total time for which the schedule leaves no majority of nodes.
 fn total_without_majority_ms(plan: &Plan) -> u64 {
     let n_nodes = plan.system.nodes() as usize;
-    let mut changes = changes(plan, n_nodes);
-    changes.sort_unstable();
-    let mut away = Away::default();
+    let mut events = outage_events(plan, n_nodes);
+    events.sort_unstable();
+    let mut unavailable = UnavailableNodes::default();
     let (mut without_ms, mut since_ms) = (0, 0);
-    for change in changes {
-        if !away.leaves_majority_of(n_nodes) {
-            without_ms += change.at_ms - since_ms;
+    for event in events {
+        if !unavailable.leaves_majority(n_nodes) {
+            without_ms += event.at_ms - since_ms;
         }
-        since_ms = change.at_ms;
-        away.apply(change);
+        since_ms = event.at_ms;
+        unavailable.apply(event);
     }
     without_ms
 }
 
-fn changes(plan: &Plan, n_nodes: usize) -> Vec<Change> {
+fn outage_events(plan: &Plan, n_nodes: usize) -> Vec<OutageEvent> {
     let mut domain_sizes: BTreeMap<&str, usize> = BTreeMap::new();
     let size = |name: &str| plan.topology.as_ref()?.domain(name).map(|(_, nodes)| nodes.len());
-    let mut changes = Vec::new();
+    let mut events = Vec::new();
     for injection in &plan.schedule {
         let (from_ms, to_ms) = (injection.at_ms, injection.at_ms.saturating_add(injection.for_ms));
-        let domain = injection.fault.takes_away();
+        let domain = injection.fault.isolated_domain();
         let domain_size = domain
             .map_or(0, |name| *domain_sizes.entry(name).or_insert_with(|| size(name).unwrap_or(0)));
-        let taken =
-            [Taken::Nodes(injection.fault.n_taken_away(n_nodes)), Taken::Domain(domain_size)];
-        for taken in
-            taken.into_iter().filter(|taken| !matches!(taken, Taken::Nodes(0) | Taken::Domain(0)))
+        let extent = [
+            OutageExtent::Nodes(injection.fault.n_unavailable(n_nodes)),
+            OutageExtent::Domain(domain_size),
+        ];
+        for extent in extent
+            .into_iter()
+            .filter(|extent| !matches!(extent, OutageExtent::Nodes(0) | OutageExtent::Domain(0)))
         {
-            changes.extend([(from_ms, false), (to_ms, true)].map(|(at_ms, is_end)| Change {
+            events.extend([(from_ms, false), (to_ms, true)].map(|(at_ms, is_end)| OutageEvent {
                 at_ms,
                 is_end,
-                taken,
+                extent,
             }));
         }
     }
-    changes
+    events
 }
 
 #[cfg(test)]
 mod tests {
     use rand::RngExt;
     use serde_json::json;
-    use squall_nemeses::topology::Shape;
+    use squall_nemeses::topology::TopologyShape;
 
     use super::*;
-    use crate::plan::{Injection, tests::plan_of};
+    use crate::plan::{Injection, tests::plan_with_faults};
     use crate::seed::generator;
 
     /// Reference implementation: counts the milliseconds without a majority one by one.
-    fn by_looking_at_each_moment(plan: &Plan) -> u64 {
+    fn naive_time_without_majority(plan: &Plan) -> u64 {
         let n_nodes = plan.system.nodes() as usize;
         let has_no_majority = |ms: &u64| {
             let in_force = plan
@@ -123,9 +126,9 @@ mod tests {
                 .iter()
                 .filter(|fault| (fault.at_ms..fault.at_ms + fault.for_ms).contains(ms));
             let nodes: usize =
-                in_force.clone().map(|fault| fault.fault.n_taken_away(n_nodes)).sum();
+                in_force.clone().map(|fault| fault.fault.n_unavailable(n_nodes)).sum();
             let domains = in_force
-                .filter_map(|fault| plan.topology.as_ref()?.domain(fault.fault.takes_away()?));
+                .filter_map(|fault| plan.topology.as_ref()?.domain(fault.fault.isolated_domain()?));
             let largest = domains.map(|(_, inside)| inside.len()).max().unwrap_or(0);
             2 * n_nodes.saturating_sub(nodes.max(largest)) <= n_nodes
         };
@@ -134,8 +137,8 @@ mod tests {
 
     #[test]
     fn overlapping_faults_are_added_up_as_they_are_moment_by_moment() {
-        let mut plan = plan_of(&[]);
-        plan.topology = Some("2x2x1".parse::<Shape>().map(Into::into).expect("a shape"));
+        let mut plan = plan_with_faults(&[]);
+        plan.topology = Some("2x2x1".parse::<TopologyShape>().map(Into::into).expect("a shape"));
         plan.system = serde_json::from_value(json!({"raft": {"nodes": 4}})).expect("a system");
         let faults = [
             json!({"kill": {"target": {"node": "n1"}}}),
@@ -158,7 +161,7 @@ mod tests {
                 struck: None,
             };
             plan.schedule = (0..4).map(&mut draw).collect();
-            let expected = by_looking_at_each_moment(&plan);
+            let expected = naive_time_without_majority(&plan);
             assert_eq!(total_without_majority_ms(&plan), expected, "{}", plan.to_json());
             n_without += u32::from(expected > 0);
         }

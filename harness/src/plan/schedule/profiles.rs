@@ -3,13 +3,13 @@
 
 use rand::RngExt;
 
-use super::{Aim, Lasts, Recipe};
+use super::{FaultDuration, ScheduleRecipe, TargetPolicy};
 use crate::plan::Injection;
 use crate::seed::generator;
 
 /// A named recipe for a fault schedule.
 #[derive(Debug, Clone, Copy)]
-pub struct Profile {
+pub struct FaultProfile {
     /// Name of the profile in `--faults`.
     pub name: &'static str,
     /// One-line description for users.
@@ -17,11 +17,11 @@ pub struct Profile {
     /// Fault kinds; those that a system does not support are omitted.
     pub kinds: &'static [&'static str],
     /// Policy for choosing the targets.
-    pub aim: Aim,
+    pub aim: TargetPolicy,
     /// Range of intervals between injections, in ms; `None` means equal slots.
     pub every_ms: Option<(u64, u64)>,
     /// Duration of each fault.
-    pub for_ms: For,
+    pub for_ms: ProfileDuration,
     /// Range of intensities, from 0 (mildest) to 100 (harshest).
     pub intensity: (u32, u32),
     /// True if faults come in pairs of different kinds that start almost together, in `kinds`
@@ -30,11 +30,11 @@ pub struct Profile {
 }
 
 /// Maximum delay of a pair's second fault; an isolated leader has not yet stepped down by then.
-const PAIR_MS: u64 = 120;
+const PAIR_DELAY_MS_MAX: u64 = 120;
 
 /// Duration of the faults in a profile.
 #[derive(Debug, Clone, Copy)]
-pub enum For {
+pub enum ProfileDuration {
     /// A default duration that suits the intervals between faults.
     Suggested,
     /// A random duration between these bounds, in milliseconds.
@@ -47,39 +47,39 @@ pub enum For {
 pub const DEFAULT: &str = "storm";
 
 /// All built-in fault profiles.
-pub const PROFILES: &[Profile] = &[
-    Profile {
+pub const PROFILES: &[FaultProfile] = &[
+    FaultProfile {
         name: "storm",
         about: "the default: faults that every store should tolerate (partitions, kills, pauses, \
              leadership transfers, membership changes)",
         kinds: &["partition", "kill", "pause", "transfer", "membership"],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "gentle",
         about: "short and mild faults, with time to recover between them",
         kinds: &["partition", "pause", "stutter", "cpu"],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: Some((2_000, 3_500)),
-        for_ms: For::Between(300, 800),
+        for_ms: ProfileDuration::Between(300, 800),
         intensity: (0, 30),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "partitions",
         about: "network partitions only",
         kinds: &["partition"],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "disk",
         about: "disks that lose power, tear writes, fail, fill up, become read-only or slow down",
         kinds: &[
@@ -93,23 +93,23 @@ pub const PROFILES: &[Profile] = &[
             "read-only",
             "disk-rate",
         ],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "blackout",
         about: "nodes lose power, so unsynced writes are lost or only partly written",
         kinds: &["power", "torn"],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "links",
         about: "degraded links: delay, loss, low bandwidth, reordering, resets, flapping",
         kinds: &[
@@ -126,77 +126,77 @@ pub const PROFILES: &[Profile] = &[
             "swizzle",
             "client-cut",
         ],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "domains",
         about: "whole racks and spine switches fail; needs failure domains (`--topology`)",
         kinds: &["rack-down", "spine-cut"],
-        aim: Aim::Drawn,
+        aim: TargetPolicy::Drawn,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "skew",
         about: "the wall clocks of a minority of nodes jump, drift, strobe or freeze together",
         kinds: &["clock"],
-        aim: Aim::Minority,
+        aim: TargetPolicy::Minority,
         every_ms: Some((1_800, 3_000)),
-        for_ms: For::Between(800, 1_600),
+        for_ms: ProfileDuration::Between(800, 1_600),
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "leader-hunt",
         about: "the current leader is repeatedly isolated, killed, paused or slowed down",
         kinds: &["partition", "kill", "pause", "stutter", "cpu"],
-        aim: Aim::Leader,
+        aim: TargetPolicy::Leader,
         // An election takes about 300 ms, so the next fault hits a new leader.
         every_ms: Some((1_000, 1_800)),
-        for_ms: For::Between(500, 1_000),
+        for_ms: ProfileDuration::Between(500, 1_000),
         intensity: (50, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "short-terms",
         about: "each new leader is isolated, killed or paused soon after its election, under load",
         kinds: &["partition", "kill", "pause"],
-        aim: Aim::Leader,
+        aim: TargetPolicy::Leader,
         // Shorter than an election plus the new leader's first log entries.
         every_ms: Some((450, 900)),
-        for_ms: For::Between(350, 800),
+        for_ms: ProfileDuration::Between(350, 800),
         intensity: (50, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "members",
         about: "a member leaves or joins just after the leader is isolated",
         kinds: &["partition", "membership"],
-        aim: Aim::Leader,
+        aim: TargetPolicy::Leader,
         every_ms: Some((500, 800)),
-        for_ms: For::Between(400, 700),
+        for_ms: ProfileDuration::Between(400, 700),
         intensity: (50, 100),
         in_pairs: true,
     },
-    Profile {
+    FaultProfile {
         name: "crash-points",
         about: "nodes lose power or are killed just before they write, sync or rename a file; the \
              rarest of these crash points are tested first",
         kinds: &["power", "kill", "membership"],
-        aim: Aim::CrashPoint,
+        aim: TargetPolicy::CrashPoint,
         // Interval between pairs of crashes. Some stores need two seconds to serve again.
         every_ms: Some((3_400, 4_200)),
-        for_ms: For::Between(400, 900),
+        for_ms: ProfileDuration::Between(400, 900),
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "combos",
         about: "overlapping faults, such as slow links during an election, a leader failure just \
             as a lagging follower returns, or power loss after a failed fsync",
@@ -214,79 +214,79 @@ pub const PROFILES: &[Profile] = &[
             "fsync",
             "power",
         ],
-        aim: Aim::Combined,
+        aim: TargetPolicy::Combined,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "one-down",
         about: "one node is down for the whole fault phase",
         kinds: &["kill"],
-        aim: Aim::OneNode,
+        aim: TargetPolicy::OneNode,
         every_ms: None,
-        for_ms: For::Storm,
+        for_ms: ProfileDuration::Storm,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "all-down",
         about: "all nodes lose power at the same time, so lost writes cannot be recovered from \
              another replica",
         kinds: &["power"],
-        aim: Aim::All,
+        aim: TargetPolicy::All,
         every_ms: None,
-        for_ms: For::Suggested,
+        for_ms: ProfileDuration::Suggested,
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "minority",
         about: "a minority of nodes is killed or paused at the same time",
         kinds: &["kill", "pause"],
-        aim: Aim::Minority,
+        aim: TargetPolicy::Minority,
         every_ms: Some((1_800, 3_000)),
-        for_ms: For::Between(800, 1_600),
+        for_ms: ProfileDuration::Between(800, 1_600),
         intensity: (0, 100),
         in_pairs: false,
     },
-    Profile {
+    FaultProfile {
         name: "majority",
         about: "enough nodes are killed or paused at the same time that no majority remains",
         kinds: &["kill", "pause"],
-        aim: Aim::Majority,
+        aim: TargetPolicy::Majority,
         every_ms: Some((2_200, 3_400)),
-        for_ms: For::Between(600, 1_200),
+        for_ms: ProfileDuration::Between(600, 1_200),
         intensity: (0, 100),
         in_pairs: false,
     },
 ];
 
-impl Profile {
+impl FaultProfile {
     /// Returns the profile called `name`, if there is one.
-    pub fn named(name: &str) -> Option<&'static Profile> {
+    pub fn named(name: &str) -> Option<&'static FaultProfile> {
         PROFILES.iter().find(|profile| profile.name == name)
     }
 
     /// Returns this profile's recipe, restricted to `kinds`.
-    pub fn recipe(&self, kinds: Vec<String>) -> Recipe {
-        Recipe {
+    pub fn recipe(&self, kinds: Vec<String>) -> ScheduleRecipe {
+        ScheduleRecipe {
             kinds,
             all: false,
             aim: self.aim,
-            every_ms: self.every_ms.map(|(least, most)| least..=most),
+            every_ms: self.every_ms.map(|(min, max)| min..=max),
             lasts: match self.for_ms {
-                For::Suggested => Lasts::Suggested,
-                For::Between(least, most) => Lasts::Between(least..=most),
-                For::Storm => Lasts::Storm,
+                ProfileDuration::Suggested => FaultDuration::Suggested,
+                ProfileDuration::Between(min, max) => FaultDuration::Between(min..=max),
+                ProfileDuration::Storm => FaultDuration::Storm,
             },
             intensity: self.intensity.0..=self.intensity.1,
         }
     }
 
     /// Moves the second fault of each pair right after the first, if the profile uses pairs.
-    pub fn pair(&self, seed: u64, schedule: &mut [Injection]) {
+    pub fn align_pairs(&self, seed: u64, schedule: &mut [Injection]) {
         if !self.in_pairs {
             return;
         }
@@ -299,7 +299,7 @@ impl Profile {
             if rank(first) > rank(second) {
                 std::mem::swap(&mut first.fault, &mut second.fault);
             }
-            second.at_ms = first.at_ms + rng.random_range(0..=PAIR_MS);
+            second.at_ms = first.at_ms + rng.random_range(0..=PAIR_DELAY_MS_MAX);
         }
     }
 }
@@ -310,9 +310,13 @@ impl Profile {
 pub fn swarm(seed: u64, kinds: &[String]) -> Vec<String> {
     let mut rng = generator(seed, "schedule.swarm");
     loop {
-        let drawn: Vec<String> = kinds.iter().filter(|_| rng.random_bool(0.5)).cloned().collect();
-        if !drawn.is_empty() || kinds.is_empty() {
-            return drawn;
+        let subset: Vec<String> = kinds.iter().filter(|_| rng.random_bool(0.5)).cloned().collect();
+        if !subset.is_empty() || kinds.is_empty() {
+            return subset;
         }
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{FaultProfile as Profile, ProfileDuration as For};

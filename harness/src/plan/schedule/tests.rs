@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use super::outage::without_majority_ms;
-use super::profiles::{PROFILES, Profile, swarm};
+use super::profiles::{FaultProfile, PROFILES, swarm};
 use super::*;
 use crate::plan::{Bind, Options, Plan, WorkloadPlan, fault_info};
 use crate::systems::{etcd, raft};
-use squall_nemeses::topology::Shape;
+use squall_nemeses::topology::TopologyShape;
 
-fn raft(nodes: u32) -> SystemPlan {
-    SystemPlan::Raft(raft::Settings {
+fn raft_system(nodes: u32) -> SystemPlan {
+    SystemPlan::Raft(raft::RaftSettings {
         nodes,
         reads: Default::default(),
         snapshot_every: 1_000,
@@ -19,16 +19,16 @@ fn raft(nodes: u32) -> SystemPlan {
     })
 }
 
-fn plan(seed: u64, nodes: u32, recipe: Recipe) -> Plan {
-    let plan = Plan::draw(Options {
+fn generate_plan(seed: u64, nodes: u32, recipe: ScheduleRecipe) -> Plan {
+    let plan = Plan::generate(Options {
         seed,
-        system: raft(nodes),
+        system: raft_system(nodes),
         workload: WorkloadPlan::Register(squall_workloads::Options::default()),
         bind: Bind::Follow,
-        timing: Timing::of(20_000, 1_000),
+        timing: RunTiming::from_total(20_000, 1_000),
         network: None,
         pcap: false,
-        topology: Some(format!("{nodes}x1").parse::<Shape>().expect("a shape").into()),
+        topology: Some(format!("{nodes}x1").parse::<TopologyShape>().expect("a shape").into()),
         spares: None,
         faults: recipe,
     });
@@ -42,31 +42,36 @@ fn kinds(names: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn every_kind_of_a_profile_exists_and_every_profile_draws_a_valid_plan() {
+fn every_profile_lists_known_faults_and_generates_a_valid_plan() {
     for profile in PROFILES {
         assert!(profile.kinds.iter().all(|kind| fault_info(kind).is_ok()), "{}", profile.name);
-        assert_eq!(Profile::named(profile.name).map(|found| found.name), Some(profile.name));
+        assert_eq!(FaultProfile::named(profile.name).map(|found| found.name), Some(profile.name));
         for seed in 0..20 {
-            let plan = plan(seed, 5, profile.recipe(kinds(profile.kinds)));
-            let drawn: BTreeSet<&str> =
+            let plan = generate_plan(seed, 5, profile.recipe(kinds(profile.kinds)));
+            let generated: BTreeSet<&str> =
                 plan.schedule.iter().map(|injection| injection.fault.kind()).collect();
             let listed: BTreeSet<&str> = profile.kinds.iter().copied().collect();
             // A fault phase of the default length has room for only some of the combinations.
-            let is_some =
-                profile.aim == Aim::Combined && drawn.len() > 3 && drawn.is_subset(&listed);
-            assert!(drawn == listed || is_some, "{} with seed {seed}: {drawn:?}", profile.name);
+            let is_some = profile.aim == TargetPolicy::Combined
+                && generated.len() > 3
+                && generated.is_subset(&listed);
+            assert!(
+                generated == listed || is_some,
+                "{} with seed {seed}: {generated:?}",
+                profile.name
+            );
         }
     }
 }
 
 #[test]
-fn kinds_that_nobody_named_get_room_for_each_fault_and_named_ones_a_place_each() {
+fn requested_kinds_each_get_a_slot_and_others_only_as_time_allows() {
     let names: Vec<&str> = squall_nemeses::FAULTS.iter().map(|info| info.name).collect();
     let check = |all: bool, storm_ms: u64, expected: usize| {
-        let timing = Timing { storm_ms, ..Timing::of(20_000, 1_000) };
-        let recipe = Recipe { all, ..Recipe::from(kinds(&names)) };
+        let timing = RunTiming { storm_ms, ..RunTiming::from_total(20_000, 1_000) };
+        let recipe = ScheduleRecipe { all, ..ScheduleRecipe::from(kinds(&names)) };
         let periods =
-            draw_hours(&mut generator(7, "schedule.times"), &timing, &recipe, (1_700, None));
+            generate_periods(&mut generator(7, "schedule.times"), &timing, &recipe, (1_700, None));
         assert_eq!(periods.len(), expected, "all must appear: {all}, storm of {storm_ms} ms");
     };
     check(true, 17_000, names.len());
@@ -76,39 +81,41 @@ fn kinds_that_nobody_named_get_room_for_each_fault_and_named_ones_a_place_each()
 }
 
 #[test]
-fn times_keep_to_the_ranges_and_do_not_move_with_the_kinds() {
-    let recipe = |names: &[&str]| Recipe {
+fn times_stay_in_range_and_do_not_depend_on_the_fault_kinds() {
+    let recipe = |names: &[&str]| ScheduleRecipe {
         every_ms: Some(300..=500),
-        lasts: Lasts::Between(100..=200),
-        ..Recipe::from(kinds(names))
+        lasts: FaultDuration::Between(100..=200),
+        ..ScheduleRecipe::from(kinds(names))
     };
     let periods = |names: &[&str]| -> Vec<(u64, u64)> {
-        let plan = plan(7, 3, recipe(names));
+        let plan = generate_plan(7, 3, recipe(names));
         plan.schedule.iter().map(|injection| (injection.at_ms, injection.for_ms)).collect()
     };
-    let drawn = periods(&["kill"]);
-    assert!(drawn.len() > 20, "{drawn:?}");
+    let generated = periods(&["kill"]);
+    assert!(generated.len() > 20, "{generated:?}");
     assert!(
-        drawn.windows(2).all(|pair| (300..=500).contains(&(pair[1].0 - pair[0].0))),
-        "{drawn:?}"
+        generated.windows(2).all(|pair| (300..=500).contains(&(pair[1].0 - pair[0].0))),
+        "{generated:?}"
     );
     assert!(
-        drawn[..drawn.len() - 1].iter().all(|(_, for_ms)| (100..=200).contains(for_ms)),
-        "{drawn:?}"
+        generated[..generated.len() - 1].iter().all(|(_, for_ms)| (100..=200).contains(for_ms)),
+        "{generated:?}"
     );
-    assert_eq!(drawn, periods(&["kill", "pause", "partition"]));
+    assert_eq!(generated, periods(&["kill", "pause", "partition"]));
 }
 
 #[test]
-fn a_storm_too_short_for_its_kinds_is_refused() {
-    let recipe = Recipe {
+fn a_fault_phase_too_short_for_its_kinds_is_rejected() {
+    let recipe = ScheduleRecipe {
         every_ms: Some(6_000..=6_000),
-        ..Recipe::from(kinds(&["kill", "pause", "partition", "cpu"]))
+        ..ScheduleRecipe::from(kinds(&["kill", "pause", "partition", "cpu"]))
     };
-    let error = draw(1, (&raft(3), None), &Timing::of(20_000, 1_000), &recipe).unwrap_err();
+    let error =
+        generate(1, (&raft_system(3), None), &RunTiming::from_total(20_000, 1_000), &recipe)
+            .unwrap_err();
     assert!(error.starts_with("the fault phase of "), "{error}");
-    let unnamed = Recipe { all: false, ..recipe };
-    let requested = plan(1, 3, unnamed).requested;
+    let unnamed = ScheduleRecipe { all: false, ..recipe };
+    let requested = generate_plan(1, 3, unnamed).requested;
     assert_eq!(
         requested.len(),
         3,
@@ -117,18 +124,22 @@ fn a_storm_too_short_for_its_kinds_is_refused() {
 }
 
 #[test]
-fn aims_hit_whom_they_say() {
-    let hit = |name: &str, nodes: u32| -> Vec<(u64, Option<TargetChoice>)> {
-        let profile = Profile::named(name).expect("it exists");
-        let plan = plan(3, nodes, profile.recipe(kinds(&["kill"])));
+fn each_profile_targets_the_nodes_that_its_name_implies() {
+    let targets_of = |name: &str, nodes: u32| -> Vec<(u64, Option<TargetChoice>)> {
+        let profile = FaultProfile::named(name).expect("it exists");
+        let plan = generate_plan(3, nodes, profile.recipe(kinds(&["kill"])));
         let target = |injection: &Injection| match &injection.fault {
             Fault::Kill(kill) => Some(kill.target.clone()),
             _ => None,
         };
         plan.schedule.iter().map(|injection| (injection.at_ms, target(injection))).collect()
     };
-    assert!(hit("leader-hunt", 3).iter().all(|(_, target)| *target == Some(TargetChoice::Leader)));
-    assert_eq!(hit("one-down", 3).len(), 1);
+    assert!(
+        targets_of("leader-hunt", 3)
+            .iter()
+            .all(|(_, target)| *target == Some(TargetChoice::Leader))
+    );
+    assert_eq!(targets_of("one-down", 3).len(), 1);
     for (name, nodes, n_together) in [
         ("minority", 5, 2),
         ("minority", 3, 1),
@@ -136,22 +147,22 @@ fn aims_hit_whom_they_say() {
         ("majority", 4, 2),
         ("majority", 3, 2),
     ] {
-        let hits = hit(name, nodes);
-        let first: BTreeSet<String> = hits
+        let targets = targets_of(name, nodes);
+        let first: BTreeSet<String> = targets
             .iter()
-            .filter(|(at_ms, _)| *at_ms == hits[0].0)
+            .filter(|(at_ms, _)| *at_ms == targets[0].0)
             .map(|(_, target)| format!("{target:?}"))
             .collect();
-        assert_eq!(first.len(), n_together, "{name} of {nodes}: {hits:?}");
+        assert_eq!(first.len(), n_together, "{name} of {nodes}: {targets:?}");
     }
 }
 
 #[test]
 fn faults_in_pairs_begin_almost_at_once_and_in_their_order() {
-    let profile = Profile::named("members").expect("it exists");
+    let profile = FaultProfile::named("members").expect("it exists");
     let recipe = profile.recipe(kinds(profile.kinds));
-    let mut plan = plan(5, 3, recipe);
-    profile.pair(5, &mut plan.schedule);
+    let mut plan = generate_plan(5, 3, recipe);
+    profile.align_pairs(5, &mut plan.schedule);
     plan.validate().expect("it is still valid");
     assert!(plan.schedule.len() > 10, "{:?}", plan.schedule);
     for pair in plan.schedule.chunks_exact(2) {
@@ -162,32 +173,32 @@ fn faults_in_pairs_begin_almost_at_once_and_in_their_order() {
 }
 
 #[test]
-fn a_swarm_is_another_part_for_another_seed_and_never_nothing() {
+fn swarm_picks_a_non_empty_subset_that_depends_on_the_seed() {
     let all = kinds(&["partition", "kill", "pause", "cpu"]);
-    let parts: BTreeSet<Vec<String>> = (0..200).map(|seed| swarm(seed, &all)).collect();
-    assert_eq!(parts.len(), 15, "every part but the empty one");
+    let subsets: BTreeSet<Vec<String>> = (0..200).map(|seed| swarm(seed, &all)).collect();
+    assert_eq!(subsets.len(), 15, "every part but the empty one");
     assert_eq!(swarm(7, &all), swarm(7, &all));
     assert_eq!(swarm(7, &[]), Vec::<String>::new());
 }
 
 #[test]
-fn intensity_decides_how_hard() {
+fn intensity_sets_the_severity_of_a_fault() {
     let percents = |intensity: RangeInclusive<u32>| -> BTreeSet<u32> {
-        let recipe = Recipe { intensity, ..Recipe::from(kinds(&["cpu"])) };
+        let recipe = ScheduleRecipe { intensity, ..ScheduleRecipe::from(kinds(&["cpu"])) };
         let figure = |injection: Injection| match injection.fault {
             Fault::Cpu(cpu) => cpu.percent,
             other => panic!("not asked for: {other:?}"),
         };
-        plan(1, 3, recipe).schedule.into_iter().map(figure).collect()
+        generate_plan(1, 3, recipe).schedule.into_iter().map(figure).collect()
     };
     assert_eq!(percents(0..=0), BTreeSet::from([20]));
     assert_eq!(percents(100..=100), BTreeSet::from([1]));
 }
 
 #[test]
-fn only_a_plan_without_a_majority_all_along_is_told_of() {
+fn only_a_plan_that_never_has_a_majority_is_reported() {
     let down = |n_nodes: u32, spans: &[(u64, u64)]| {
-        let mut plan = plan(1, n_nodes, Recipe::from(Vec::new()));
+        let mut plan = generate_plan(1, n_nodes, ScheduleRecipe::from(Vec::new()));
         let warm_up_ms = plan.timing.warm_up_ms;
         let injection = |(id, (from, to)): (u64, &(u64, u64))| Injection {
             id,
@@ -213,9 +224,9 @@ fn only_a_plan_without_a_majority_all_along_is_told_of() {
 }
 
 #[test]
-fn a_majority_that_is_away_all_along_is_told_of_and_one_that_comes_back_is_not() {
-    let away = |fault: &str, for_ms: u64| {
-        let mut plan = plan(1, 5, Recipe::from(Vec::new()));
+fn a_fault_on_a_majority_is_reported_only_if_it_lasts_throughout() {
+    let loses_majority = |fault: &str, for_ms: u64| {
+        let mut plan = generate_plan(1, 5, ScheduleRecipe::from(Vec::new()));
         plan.schedule = vec![Injection {
             id: 0,
             at_ms: plan.timing.warm_up_ms,
@@ -234,7 +245,7 @@ fn a_majority_that_is_away_all_along_is_told_of_and_one_that_comes_back_is_not()
         r#"{"power":{"hits":"all"}}"#,
     ];
     for fault in takes_a_majority {
-        assert!(away(fault, u64::MAX) && !away(fault, 1_000), "{fault}");
+        assert!(loses_majority(fault, u64::MAX) && !loses_majority(fault, 1_000), "{fault}");
     }
     let leaves_one = [
         r#"{"kill":{"target":"minority"}}"#,
@@ -242,12 +253,12 @@ fn a_majority_that_is_away_all_along_is_told_of_and_one_that_comes_back_is_not()
         r#"{"clock":{"target":"majority","shape":"freeze"}}"#,
         r#"{"stutter":{"target":"majority","stop_ms":50,"run_ms":50}}"#,
     ];
-    assert!(leaves_one.iter().all(|fault| !away(fault, u64::MAX)));
+    assert!(leaves_one.iter().all(|fault| !loses_majority(fault, u64::MAX)));
 }
 
 #[test]
-fn a_fault_that_the_system_cannot_take_is_said_at_plan_time() {
-    let mut plan = plan(1, 3, Recipe::from(kinds(&["membership"])));
+fn an_unsupported_fault_is_rejected_at_plan_time() {
+    let mut plan = generate_plan(1, 3, ScheduleRecipe::from(kinds(&["membership"])));
     plan.system =
         serde_json::from_value(serde_json::json!({"quorum": {"nodes": 3, "n": 3, "r": 2, "w": 2}}))
             .expect("a system");
@@ -263,9 +274,9 @@ fn a_fault_that_the_system_cannot_take_is_said_at_plan_time() {
 }
 
 #[test]
-fn a_role_that_the_system_cannot_name_is_said_at_plan_time() {
+fn a_role_that_the_system_cannot_report_is_rejected_at_plan_time() {
     let check = |system: serde_json::Value, target: serde_json::Value, expected: &str| {
-        let mut plan = plan(1, 3, Recipe::from(kinds(&["kill"])));
+        let mut plan = generate_plan(1, 3, ScheduleRecipe::from(kinds(&["kill"])));
         plan.system = serde_json::from_value(system).expect("a system");
         plan.schedule[0].fault =
             serde_json::from_value(serde_json::json!({"kill": {"target": target}}))
@@ -273,7 +284,7 @@ fn a_role_that_the_system_cannot_name_is_said_at_plan_time() {
         assert_eq!(plan.validate().err().as_deref().unwrap_or(""), expected);
     };
     let order = serde_json::json!({"newest": {"order": ["n1", "n2", "n3"]}});
-    let raft = || serde_json::to_value(raft(3)).expect("a system");
+    let raft = || serde_json::to_value(raft_system(3)).expect("a system");
     let etcd = || serde_json::json!({"etcd": {"nodes": 3, "serializable": false}});
     check(raft(), "candidate".into(), "");
     check(raft(), order.clone(), "");
@@ -283,14 +294,14 @@ fn a_role_that_the_system_cannot_name_is_said_at_plan_time() {
         "candidate".into(),
         "injection 0: kill: cannot select the fault's target, because etcd cannot report which nodes are election candidates",
     );
-    let stranger = serde_json::json!({"newest": {"order": ["n1", "n9"]}});
-    check(etcd(), stranger, "injection 0: unknown node `n9`; the nodes are n1, n2, n3");
+    let unknown_node = serde_json::json!({"newest": {"order": ["n1", "n9"]}});
+    check(etcd(), unknown_node, "injection 0: unknown node `n9`; the nodes are n1, n2, n3");
 }
 
 #[test]
-fn a_target_that_nobody_can_be_is_said_at_plan_time() {
+fn an_impossible_target_is_rejected_at_plan_time() {
     let check = |system: SystemPlan, when: Option<&str>, fault: &str, expected: &str| {
-        let mut plan = plan(1, 3, Recipe::from(kinds(&["kill"])));
+        let mut plan = generate_plan(1, 3, ScheduleRecipe::from(kinds(&["kill"])));
         plan.system = system;
         plan.schedule.truncate(1);
         plan.schedule[0].when = when.map(|when| serde_json::from_str(when).expect("an event"));
@@ -302,23 +313,28 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
     let etcd: SystemPlan = serde_json::from_str(r#"{"etcd":{}}"#).expect("a system");
     let source = r#"{"kill":{"target":"source"}}"#;
     check(
-        raft(3),
+        raft_system(3),
         None,
         source,
         "injection 0: kill: the fault targets `source` (the node that triggered it) but has no \
          trigger; add a `when` field, or change the target",
     );
     check(
-        raft(3),
+        raft_system(3),
         Some(r#"{"operations":{"completed":5}}"#),
         source,
         "injection 0: kill: the fault targets `source` (the node that triggered it), but the \
          trigger `operations` does not occur on a specific node; change the target",
     );
-    check(raft(3), Some(r#"{"append":{}}"#), source, "");
-    check(raft(3), Some(r#"{"leader-elected":{}}"#), r#"{"power":{"hits":{"one":"source"}}}"#, "");
+    check(raft_system(3), Some(r#"{"append":{}}"#), source, "");
     check(
-        raft(3),
+        raft_system(3),
+        Some(r#"{"leader-elected":{}}"#),
+        r#"{"power":{"hits":{"one":"source"}}}"#,
+        "",
+    );
+    check(
+        raft_system(3),
         None,
         r#"{"partition":{"shape":{"isolate-one":{"target":"source"}}}}"#,
         "injection 0: partition: the fault targets `source` (the node that triggered it) but has \
@@ -329,7 +345,7 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
     let cut_coordinator =
         r#"{"partition":{"shape":{"cut-coordinator":{"key_pick":3,"order":["n1","n2","n3"]}}}}"#;
     check(
-        raft(3),
+        raft_system(3),
         None,
         coordinator,
         "injection 0: kill: the target is the coordinator of a key, but raft has no coordinators",
@@ -349,7 +365,7 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
         r#"{"delay":{"on":{"to":{"any":{"order":ORDER}}},"quality":{"delay_us":30000}}}"#,
     ] {
         let with = |order: &str, expected: &str| {
-            check(raft(3), None, &fault.replace("ORDER", order), expected)
+            check(raft_system(3), None, &fault.replace("ORDER", order), expected)
         };
         with("[]", "injection 0: `order` is empty, so no node can be targeted");
         with(r#"["n2","n9"]"#, "injection 0: unknown node `n9`; the nodes are n1, n2, n3");
@@ -359,16 +375,16 @@ fn a_target_that_nobody_can_be_is_said_at_plan_time() {
 }
 
 #[test]
-fn an_event_that_cannot_come_is_said_at_plan_time() {
+fn an_impossible_trigger_is_rejected_at_plan_time() {
     let check = |system: &SystemPlan, when: &str, expected: &str| {
-        let when: when::When = serde_json::from_str(when).expect("an event");
+        let when: trigger::FaultTrigger = serde_json::from_str(when).expect("an event");
         assert_eq!(when.validate(system, &node_names(3)).err().as_deref().unwrap_or(""), expected);
     };
-    let etcd = SystemPlan::Etcd(etcd::Settings { nodes: 3, serializable: false });
-    check(&raft(3), r#"{"leader-elected":{}}"#, "");
-    check(&raft(3), r#"{"append":{"nth":0}}"#, "`nth` is 0; counting starts at 1");
+    let etcd = SystemPlan::Etcd(etcd::EtcdSettings { nodes: 3, serializable: false });
+    check(&raft_system(3), r#"{"leader-elected":{}}"#, "");
+    check(&raft_system(3), r#"{"append":{"nth":0}}"#, "`nth` is 0; counting starts at 1");
     check(
-        &raft(3),
+        &raft_system(3),
         r#"{"append":{"on":{"node":"n9"}}}"#,
         "unknown node `n9`; the nodes are n1, n2, n3",
     );
@@ -380,7 +396,7 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
     );
     check(&etcd, r#"{"leader-elected":{}}"#, "");
     check(&etcd, r#"{"before-fsync":{"nth":9,"on":"leader"}}"#, "");
-    check(&raft(3), r#"{"before-fsync":{"nth":0}}"#, "`nth` is 0; counting starts at 1");
+    check(&raft_system(3), r#"{"before-fsync":{"nth":0}}"#, "`nth` is 0; counting starts at 1");
     let quorum: SystemPlan = serde_json::from_value(serde_json::json!({"quorum": {
         "nodes": 3, "n": 3, "r": 2, "w": 2, "write_back": true, "versions": "quorum",
     }}))
@@ -413,27 +429,28 @@ fn an_event_that_cannot_come_is_said_at_plan_time() {
 }
 
 #[test]
-fn all_down_takes_the_power_of_every_node_each_time() {
-    let profile = Profile::named("all-down").expect("it is a profile");
-    let schedule = plan(1, 5, profile.recipe(kinds(profile.kinds))).schedule;
-    let is_of_all = |it: &Injection| it.fault == Fault::Power(Power { hits: Hits::All });
+fn all_down_always_cuts_power_to_every_node() {
+    let profile = FaultProfile::named("all-down").expect("it is a profile");
+    let schedule = generate_plan(1, 5, profile.recipe(kinds(profile.kinds))).schedule;
+    let is_of_all =
+        |it: &Injection| it.fault == Fault::Power(PowerLossFault { hits: PowerLossScope::All });
     assert!(schedule.len() > 2 && schedule.iter().all(is_of_all), "{schedule:?}");
 }
 
 #[test]
-fn crash_points_come_in_pairs_and_with_young_keys() {
-    let of = |words: &str| {
-        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        crate::options::plan::of_words(&words).expect("a valid plan")
+fn crash_points_come_in_pairs_and_use_short_lived_keys() {
+    let plan_for = |args: &str| {
+        let args: Vec<String> = args.split(' ').map(str::to_owned).collect();
+        crate::options::plan::plan_from_args(&args).expect("a valid plan")
     };
-    let raft = of("raft --faults crash-points --time 30s --seed 1");
+    let raft = plan_for("raft --faults crash-points --time 30s --seed 1");
     let crashes: Vec<u64> =
         raft.schedule.iter().filter(|it| it.when.is_some()).map(|it| it.at_ms).collect();
     assert!(crashes.len() > 8 && crashes.chunks(2).all(|pair| pair[0] == pair[1]), "{crashes:?}");
-    assert!(raft.kinds().contains(&"membership") && raft.workload.parts().len() > 1);
-    let etcd = of("etcd --faults crash-points --time 30s --seed 1");
-    assert!(!etcd.kinds().contains(&"membership"));
+    assert!(raft.fault_kinds().contains(&"membership") && raft.workload.parts().len() > 1);
+    let etcd = plan_for("etcd --faults crash-points --time 30s --seed 1");
+    assert!(!etcd.fault_kinds().contains(&"membership"));
     assert_eq!(etcd.workload.options().ops_per_key, 30);
-    let told = of("etcd --faults crash-points --ops-per-key 200 --seed 1");
-    assert_eq!(told.workload.options().ops_per_key, 200);
+    let explicit = plan_for("etcd --faults crash-points --ops-per-key 200 --seed 1");
+    assert_eq!(explicit.workload.options().ops_per_key, 200);
 }

@@ -11,11 +11,11 @@ use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use squall_checker::history::operation::Outcome;
 
-use super::rows::Row;
+use super::rows::OperationRow;
 
 /// Operation rows encoded for embedding in a page.
 #[derive(Debug)]
-pub(super) struct Packed {
+pub(super) struct EncodedColumns {
     /// The zlib-compressed columns, in base64.
     pub(super) text: String,
     /// Uncompressed size of the columns, which the script verifies.
@@ -23,56 +23,60 @@ pub(super) struct Packed {
 }
 
 /// Encodes `rows`, which must be ordered by time. `descriptions` has one line per row, or is empty.
-pub(super) fn pack(rows: &[Row], n_clients: usize, told: &str) -> Packed {
+pub(super) fn encode_columns(
+    rows: &[OperationRow],
+    n_clients: usize,
+    descriptions: &str,
+) -> EncodedColumns {
     let mut columns: Vec<u8> = Vec::with_capacity(rows.len() * 9);
-    columns.extend(rows.iter().map(|row| latency(row.took_us)));
-    columns.extend(rows.iter().map(kind));
+    columns.extend(rows.iter().map(|row| encode_latency(row.duration_us)));
+    columns.extend(rows.iter().map(encode_kind));
     columns.extend(rows.iter().map(|row| row.client.to_le_bytes()[0]));
     columns.extend(rows.iter().map(|row| row.client.to_le_bytes()[1]));
-    columns.extend(by_client(rows, n_clients).into_iter().map(|row| row.node));
-    deltas(&mut columns, rows.iter().map(|row| row.at_us));
-    deltas(&mut columns, rows.iter().map(|row| u64::from(row.number)));
-    columns.extend(told.as_bytes());
+    columns.extend(group_by_client(rows, n_clients).into_iter().map(|row| row.node));
+    write_deltas(&mut columns, rows.iter().map(|row| row.at_us));
+    write_deltas(&mut columns, rows.iter().map(|row| u64::from(row.number)));
+    columns.extend(descriptions.as_bytes());
     // The numeric columns are nearly random: a higher level saves 1 % and takes ten times as long.
     // It pays off only when the descriptions are a large share.
-    let effort = Compression::new(if rows.len() > 4 * super::TOLD_MAX { 1 } else { 6 });
-    let mut packer = ZlibEncoder::new(Vec::with_capacity(columns.len() / 3), effort);
-    packer.write_all(&columns).expect("memory takes everything");
-    let packed = packer.finish().expect("memory takes everything");
-    Packed { text: STANDARD.encode(packed), bytes: columns.len() }
+    let level = Compression::new(if rows.len() > 4 * super::DESCRIPTIONS_MAX { 1 } else { 6 });
+    let mut encoder = ZlibEncoder::new(Vec::with_capacity(columns.len() / 3), level);
+    encoder.write_all(&columns).expect("memory takes everything");
+    let packed = encoder.finish().expect("memory takes everything");
+    EncodedColumns { text: STANDARD.encode(packed), bytes: columns.len() }
 }
 
 /// Encodes a latency as one byte, in steps of 7.5 %: `10 µs · 10^(byte / 32)`, up to about 15
 /// minutes.
-fn latency(took_us: u64) -> u8 {
+fn encode_latency(took_us: u64) -> u8 {
     // Use a table for short latencies, since a million logarithms are slow.
-    const SHORT: usize = 1 << 14;
+    const TABLE_LEN: usize = 1 << 14;
     static STEPS: std::sync::LazyLock<Vec<u8>> =
-        std::sync::LazyLock::new(|| (0..SHORT as u64).map(logarithm).collect());
+        std::sync::LazyLock::new(|| (0..TABLE_LEN as u64).map(log_scale).collect());
     STEPS
-        .get(usize::try_from(took_us).unwrap_or(SHORT))
+        .get(usize::try_from(took_us).unwrap_or(TABLE_LEN))
         .copied()
-        .unwrap_or_else(|| logarithm(took_us))
+        .unwrap_or_else(|| log_scale(took_us))
 }
 
-fn logarithm(took_us: u64) -> u8 {
+fn log_scale(took_us: u64) -> u8 {
     // The clamp makes the cast to `u8` lossless.
     ((took_us.max(10) as f64 / 10.0).log10() * 32.0).round().clamp(0.0, 255.0) as u8
 }
 
 /// Packs a row's function, outcome and sampling class (routine or notable) into one byte.
-fn kind(row: &Row) -> u8 {
+fn encode_kind(row: &OperationRow) -> u8 {
     let outcome = match row.outcome {
         Outcome::Ok => 0,
         Outcome::Fail => 1,
         Outcome::Unknown => 2,
     };
-    row.function * 6 + outcome * 2 + u8::from(row.is_usual)
+    row.function * 6 + outcome * 2 + u8::from(row.is_common)
 }
 
 /// Orders the rows by client (a counting sort). Clients rarely change nodes, so the node column
 /// then compresses to almost nothing.
-fn by_client(rows: &[Row], n_clients: usize) -> Vec<&Row> {
+fn group_by_client(rows: &[OperationRow], n_clients: usize) -> Vec<&OperationRow> {
     let mut counts = vec![0_usize; n_clients + 1];
     rows.iter().for_each(|row| counts[usize::from(row.client) + 1] += 1);
     for client in 0..n_clients {
@@ -81,19 +85,19 @@ fn by_client(rows: &[Row], n_clients: usize) -> Vec<&Row> {
     let Some(first) = rows.first() else { return Vec::new() };
     let mut ordered = vec![first; rows.len()];
     for row in rows {
-        let place = &mut counts[usize::from(row.client)];
-        ordered[*place] = row;
-        *place += 1;
+        let index = &mut counts[usize::from(row.client)];
+        ordered[*index] = row;
+        *index += 1;
     }
     ordered
 }
 
 /// Appends the differences between successive values as LEB128 varints.
-fn deltas(out: &mut Vec<u8>, values: impl Iterator<Item = u64>) {
-    let mut before = 0;
+fn write_deltas(out: &mut Vec<u8>, values: impl Iterator<Item = u64>) {
+    let mut previous = 0;
     for value in values {
-        let mut rest = value.saturating_sub(before);
-        before = value;
+        let mut rest = value.saturating_sub(previous);
+        previous = value;
         while rest >= 128 {
             out.push(rest as u8 | 128);
             rest >>= 7;
@@ -110,32 +114,32 @@ mod tests {
 
     use super::*;
 
-    fn unpacked(packed: &Packed) -> std::io::Result<Vec<u8>> {
+    fn decode(packed: &EncodedColumns) -> std::io::Result<Vec<u8>> {
         let mut columns = Vec::new();
         let bytes = STANDARD.decode(&packed.text).map_err(std::io::Error::other)?;
         ZlibDecoder::new(bytes.as_slice()).read_to_end(&mut columns)?;
         Ok(columns)
     }
 
-    fn rows() -> Vec<Row> {
+    fn rows() -> Vec<OperationRow> {
         (0..3_u32)
-            .map(|place| Row {
-                number: place * 200 + 1,
-                place,
-                at_us: u64::from(place) * 1_000,
-                took_us: 10_000,
-                client: (place as u16 % 2) * 300,
-                node: place as u8,
+            .map(|index| OperationRow {
+                number: index * 200 + 1,
+                index,
+                at_us: u64::from(index) * 1_000,
+                duration_us: 10_000,
+                client: (index as u16 % 2) * 300,
+                node: index as u8,
                 function: 1,
                 outcome: Outcome::Unknown,
-                is_usual: false,
+                is_common: false,
             })
             .collect()
     }
 
     #[test]
-    fn columns_stand_one_after_the_other() {
-        let columns = unpacked(&pack(&rows(), 301, "a\nb\nc")).unwrap();
+    fn columns_are_stored_consecutively() {
+        let columns = decode(&encode_columns(&rows(), 301, "a\nb\nc")).unwrap();
         let latency = [96; 3];
         let (kind, low, high) = ([10; 3], [0, 44, 0], [0, 1, 0]);
         let nodes = [0, 2, 1];
@@ -146,17 +150,17 @@ mod tests {
 
     #[test]
     fn a_damaged_text_is_noticed() {
-        let mut packed = pack(&rows(), 301, "");
+        let mut packed = encode_columns(&rows(), 301, "");
         packed.text.replace_range(8..12, "AAAA");
-        assert!(unpacked(&packed).is_err());
+        assert!(decode(&packed).is_err());
     }
 
     #[test]
     fn times_are_exact_to_a_few_percent() {
         for took_us in [10_u64, 999, 16_383, 16_384, 1_000_000, 900_000_000] {
-            let told = 10.0 * 10_f64.powf(f64::from(latency(took_us)) / 32.0);
-            assert!((told / took_us as f64 - 1.0).abs() < 0.04, "{took_us}: {told}");
+            let decoded = 10.0 * 10_f64.powf(f64::from(encode_latency(took_us)) / 32.0);
+            assert!((decoded / took_us as f64 - 1.0).abs() < 0.04, "{took_us}: {decoded}");
         }
-        assert_eq!((latency(0), latency(u64::MAX)), (0, 255));
+        assert_eq!((encode_latency(0), encode_latency(u64::MAX)), (0, 255));
     }
 }

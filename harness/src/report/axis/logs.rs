@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 
 use squall_checker::sorting::LightSort as _;
 
-use crate::results::RunFolder;
+use crate::results::RunDirectory;
 
 /// Maximum number of bytes read from one node's log.
 const BYTES_MAX: u64 = 4 << 20;
@@ -19,7 +19,7 @@ const CHARS_MAX: usize = 160;
 
 /// Severity of a log line, guessed from its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub(super) enum LogSeverity {
     Info,
     Warning,
     Error,
@@ -27,77 +27,82 @@ pub(super) enum Level {
 
 /// A timestamped line of a node's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct NodeLogLine {
     /// Index of the node.
     pub(super) node: usize,
     pub(super) time_ns: u64,
-    pub(super) level: Level,
+    pub(super) level: LogSeverity,
     pub(super) text: String,
 }
 
 /// A Raft role change, parsed from a log message of etcd's Raft library.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Role {
+pub(super) struct LoggedRoleChange {
     pub(super) node: usize,
     pub(super) time_ns: u64,
     pub(super) term: u64,
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
 }
 
 /// The log lines and role changes of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Logs {
-    pub(super) lines: Vec<Said>,
-    pub(super) roles: Vec<Role>,
+pub(super) struct NodeLogs {
+    pub(super) lines: Vec<NodeLogLine>,
+    pub(super) roles: Vec<LoggedRoleChange>,
 }
 
-impl Logs {
+impl NodeLogs {
     /// Reads the logs of `nodes`. A missing log counts as empty.
-    pub(super) fn read(folder: &RunFolder, nodes: &[String]) -> Logs {
-        let mut logs = Logs::default();
+    pub(super) fn read(run_dir: &RunDirectory, nodes: &[String]) -> NodeLogs {
+        let mut logs = NodeLogs::default();
         for (node, name) in nodes.iter().enumerate() {
-            if let Ok(file) = File::open(folder.node(name).log()) {
-                logs.take(node, BufReader::new(file.take(BYTES_MAX)));
+            if let Ok(file) = File::open(run_dir.node(name).log()) {
+                logs.add_log(node, BufReader::new(file.take(BYTES_MAX)));
             }
         }
-        logs.lines.light_sort_by_key(|said| (std::cmp::Reverse(said.level), said.time_ns));
+        logs.lines.light_sort_by_key(|line| (std::cmp::Reverse(line.level), line.time_ns));
         logs.lines.truncate(LINES_MAX);
         logs
     }
 
-    fn take(&mut self, node: usize, log: impl BufRead) {
+    fn add_log(&mut self, node: usize, log: impl BufRead) {
         // Split on bytes so that lines with invalid UTF-8 are kept.
         for line in log.split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line);
-            let Some((time_ns, text)) = stamped(&line) else { continue };
-            self.roles.extend(role(text).map(|(leads, term)| Role { node, time_ns, term, leads }));
+            let Some((time_ns, text)) = split_timestamp(&line) else { continue };
+            self.roles.extend(parse_role_change(text).map(|(leads, term)| LoggedRoleChange {
+                node,
+                time_ns,
+                term,
+                is_leader: leads,
+            }));
             let text = text.chars().take(CHARS_MAX).collect();
-            self.lines.push(Said { node, time_ns, level: level(&line), text });
+            self.lines.push(NodeLogLine { node, time_ns, level: guess_severity(&line), text });
         }
     }
 }
 
 /// Splits a line such as `0.439759 text` into its time in nanoseconds and its text.
-fn stamped(line: &str) -> Option<(u64, &str)> {
+fn split_timestamp(line: &str) -> Option<(u64, &str)> {
     let (seconds, text) = line.trim_start().split_once(' ')?;
     let (whole, fraction) = seconds.split_once('.')?;
     let nanoseconds: u64 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
     Some((whole.parse::<u64>().ok()?.checked_mul(1_000_000_000)? + nanoseconds, text))
 }
 
-fn level(line: &str) -> Level {
-    let has = |words: &[&str]| words.iter().any(|word| line.contains(word));
+fn guess_severity(line: &str) -> LogSeverity {
+    let has = |markers: &[&str]| markers.iter().any(|marker| line.contains(marker));
     if has(&["ERROR", "panicked", "FATAL", "\"level\":\"error\"", "\"level\":\"fatal\""]) {
-        Level::Error
+        LogSeverity::Error
     } else if has(&[" WARN", "\"level\":\"warn\""]) {
-        Level::Warning
+        LogSeverity::Warning
     } else {
-        Level::Info
+        LogSeverity::Info
     }
 }
 
 /// Parses "… became ROLE at term N". Returns whether the role is leader, and the term.
-fn role(text: &str) -> Option<(bool, u64)> {
+fn parse_role_change(text: &str) -> Option<(bool, u64)> {
     let (role, rest) = text.split_once(" became ")?.1.split_once(" at term ")?;
     let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
     Some((role == "leader", digits.parse().ok()?))
@@ -108,14 +113,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_told_with_their_time_level_and_role() {
+    fn lines_are_parsed_with_their_time_level_and_role() {
         let log = "    0.439759 INFO ready\n\
                    no stamp\n\
                    12.5 {\"level\":\"warn\",\"msg\":\"8e9e became leader at term 2\"}\n";
-        let mut logs = Logs::default();
-        logs.take(1, log.as_bytes());
-        let told: Vec<_> = logs.lines.iter().map(|said| (said.time_ns, said.level)).collect();
-        assert_eq!(told, [(439_759_000, Level::Info), (12_500_000_000, Level::Warning)]);
-        assert_eq!(logs.roles, [Role { node: 1, time_ns: 12_500_000_000, term: 2, leads: true }]);
+        let mut logs = NodeLogs::default();
+        logs.add_log(1, log.as_bytes());
+        let parsed: Vec<_> = logs.lines.iter().map(|line| (line.time_ns, line.level)).collect();
+        assert_eq!(
+            parsed,
+            [(439_759_000, LogSeverity::Info), (12_500_000_000, LogSeverity::Warning)]
+        );
+        assert_eq!(
+            logs.roles,
+            [LoggedRoleChange { node: 1, time_ns: 12_500_000_000, term: 2, is_leader: true }]
+        );
     }
 }

@@ -1,74 +1,74 @@
 //! Lays out the timeline of a run: eight lanes under one time scale.
 //!
 //! The layout is computed once, here. The script (assets/axis.js) draws the time range that the
-//! user selects; [`still`] draws the whole run, for printing and for browsers without scripts.
+//! user selects; [`static_svg`] draws the whole run, for printing and for browsers without scripts.
 //! [`lanes`] fills the lanes, and [`rows`] and [`columns`] encode the operations.
 
 mod columns;
 mod lanes;
 mod logs;
 pub(super) mod rows;
-mod still;
+mod static_svg;
 
 use maud::Markup;
 use serde::Serialize;
-use squall_checker::escape::visible;
+use squall_checker::check::timeline::Timeline;
+use squall_checker::escape::printable;
 use squall_checker::history::History;
-use squall_checker::judge::timeline::Timeline;
 use squall_checker::trace::NodeTraces;
 
-use self::columns::pack;
-use self::lanes::fill;
-use self::logs::Logs;
-use self::rows::Rows;
+use self::columns::encode_columns;
+use self::lanes::add_lanes;
+use self::logs::NodeLogs;
+use self::rows::OperationRows;
 use crate::codec;
-use crate::results::RunFolder;
+use crate::results::RunDirectory;
 
 /// Height of the area above the lanes, which holds the overview strip, the ruler and the flags.
 const TOP_PX: u32 = 84;
 /// Height of a lane's title.
-const HEAD_PX: u32 = 19;
+const LANE_TITLE_PX: u32 = 19;
 /// Vertical gap between two lanes.
 const GAP_PX: u32 = 5;
 /// Number of time buckets for the overview strip and the static picture.
-const PARTS: usize = 240;
+const N_BUCKETS: usize = 240;
 /// No operations are omitted within this time of a violation or of a fault's start or end.
-const TELLING_NS: u64 = 2_000_000_000;
+const DETAIL_MARGIN_NS: u64 = 2_000_000_000;
 /// Maximum number of operations with a text description, enough for a typical run. More would
 /// dominate the page's size.
-const TOLD_MAX: usize = 16_000;
+const DESCRIPTIONS_MAX: usize = 16_000;
 /// Maximum length of an operation's description.
-const TOLD_CHARS_MAX: usize = 60;
+const DESCRIPTION_CHARS_MAX: usize = 60;
 /// Maximum length of a bar's label or tooltip.
 const CHARS_MAX: usize = 200;
 
 /// A violation to be marked on the timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Broken {
+pub(super) struct ViolationSpan {
     /// Time of the first contradicting event; `to_ns` is that of the last.
     pub(super) from_ns: u64,
     pub(super) to_ns: u64,
     /// Short description of the violation.
     pub(super) label: String,
     /// Index in [`History::operations`] of the operation that cannot be linearised, if any.
-    pub(super) place: Option<usize>,
+    pub(super) operation_index: Option<usize>,
 }
 
 /// The inputs from which the timeline is drawn.
-pub(super) struct Sources<'a> {
+pub(super) struct AxisSources<'a> {
     pub(super) history: &'a History,
     pub(super) timeline: &'a Timeline,
     pub(super) traces: Option<&'a NodeTraces>,
-    pub(super) folder: Option<&'a RunFolder>,
-    pub(super) broken: &'a [Broken],
+    pub(super) run_dir: Option<&'a RunDirectory>,
+    pub(super) violations: &'a [ViolationSpan],
     /// The argument that identifies the run in suggested commands.
-    pub(super) named: &'a str,
+    pub(super) run_name: &'a str,
 }
 
 /// The kind of chart in which a lane shows the operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Draws {
+enum LaneChart {
     Throughput,
     Latency,
     Availability,
@@ -76,18 +76,18 @@ enum Draws {
 }
 
 #[derive(Debug, Serialize)]
-struct Lane {
+struct AxisLane {
     name: &'static str,
     /// Top of the lane's content, below its title, in pixels.
     top: u32,
     height: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    draws: Option<Draws>,
+    draws: Option<LaneChart>,
 }
 
 /// A text label in the timeline's gutter.
 #[derive(Debug, Serialize)]
-struct Label {
+struct GutterLabel {
     /// Vertical centre of the label, in pixels.
     y: u32,
     text: String,
@@ -96,7 +96,7 @@ struct Label {
 
 /// A time span drawn in a lane, or an instant if `from` equals `to`.
 #[derive(Debug, Serialize)]
-struct Bar {
+struct AxisBar {
     from: u64,
     to: u64,
     y: u32,
@@ -111,7 +111,7 @@ struct Bar {
 }
 
 #[derive(Debug, Serialize)]
-struct Flag {
+struct ViolationFlag {
     from: u64,
     to: u64,
     label: String,
@@ -122,15 +122,15 @@ struct Flag {
 
 /// Layout of a run's timeline. Times are in µs from the left end, positions in pixels from the top.
 #[derive(Debug, Serialize)]
-pub(super) struct Axis {
+pub(super) struct TimeAxis {
     /// History time at the left end, in microseconds.
     origin: u64,
     length: u64,
     height: u32,
-    lanes: Vec<Lane>,
-    labels: Vec<Label>,
-    bars: Vec<Bar>,
-    flags: Vec<Flag>,
+    lanes: Vec<AxisLane>,
+    labels: Vec<GutterLabel>,
+    bars: Vec<AxisBar>,
+    flags: Vec<ViolationFlag>,
     /// Intervals in which faults were active, ordered by start.
     faults: Vec<(u64, u64)>,
     /// Numbers of ok, failed and indeterminate operations in each time bucket.
@@ -146,22 +146,22 @@ pub(super) struct Axis {
     clients: Vec<String>,
     n_nodes: usize,
     #[serde(skip)]
-    rows: Rows,
+    rows: OperationRows,
     /// One description line per row (node, key and effect); empty for rows without a description.
     #[serde(skip)]
     told: String,
 }
 
-impl Axis {
+impl TimeAxis {
     /// Lays out the timeline of a history, or returns `None` if it has no operations.
-    pub(super) fn of(sources: &Sources<'_>) -> Option<Axis> {
+    pub(super) fn from_sources(sources: &AxisSources<'_>) -> Option<TimeAxis> {
         let (history, timeline) = (sources.history, sources.timeline);
         let last = |operation: &squall_checker::history::operation::Operation| {
             operation.returned_ns().unwrap_or(operation.invoked_ns)
         };
         let began_ns = history.operations.iter().map(|operation| operation.invoked_ns).min()?;
         let ended_ns = history.operations.iter().map(last).max()?;
-        let header = history.header.as_ref().filter(|header| header.is_of_run());
+        let header = history.header.as_ref().filter(|header| header.describes_run());
         // Nodes log from the start of the run, before the first operation.
         let origin_ns = if header.is_some() { 0 } else { began_ns };
         let end_ns = timeline.end.as_ref().map_or(ended_ns, |end| end.time_ns.max(ended_ns));
@@ -170,8 +170,8 @@ impl Axis {
             .flat_map(|header| header.nodes.iter().chain(&header.spares))
             .cloned()
             .collect();
-        let order = rows::by_time(history);
-        let mut axis = Axis {
+        let order = rows::invocation_order(history);
+        let mut axis = TimeAxis {
             origin: origin_ns / 1_000,
             length: (end_ns - origin_ns).div_ceil(1_000).max(1),
             height: TOP_PX,
@@ -180,58 +180,73 @@ impl Axis {
             bars: Vec::new(),
             flags: Vec::new(),
             faults: Vec::new(),
-            counts: vec![[0; 3]; PARTS],
-            run: sources.named.to_owned(),
+            counts: vec![[0; 3]; N_BUCKETS],
+            run: sources.run_name.to_owned(),
             drawn: 0,
             bytes: 0,
             weights: [1, 1],
             functions: Vec::new(),
             clients: Vec::new(),
             n_nodes: 0,
-            rows: Rows::of(history, &order, origin_ns, &nodes, &telling(sources)),
+            rows: OperationRows::from_history(
+                history,
+                &order,
+                origin_ns,
+                &nodes,
+                &detail_ranges(sources),
+            ),
             told: String::new(),
         };
         let edges = sources.timeline.injections.iter().filter_map(|injection| injection.applied_ns);
-        let mut moments_ns: Vec<u64> = sources.broken.iter().map(|broken| broken.to_ns).collect();
-        moments_ns.extend(edges.filter(|_| sources.broken.is_empty()));
-        axis.told = axis.rows.told(history, moments_ns.into_iter().map(|ns| axis.us(ns)).collect());
+        let mut moments_ns: Vec<u64> =
+            sources.violations.iter().map(|violation| violation.to_ns).collect();
+        moments_ns.extend(edges.filter(|_| sources.violations.is_empty()));
+        axis.told = axis
+            .rows
+            .descriptions(history, moments_ns.into_iter().map(|ns| axis.offset_us(ns)).collect());
         for operation in &history.operations {
-            let part = axis.part(axis.us(operation.invoked_ns));
-            axis.counts[part][operation.outcome as usize] += 1;
+            let bucket = axis.bucket_index(axis.offset_us(operation.invoked_ns));
+            axis.counts[bucket][operation.outcome as usize] += 1;
         }
-        let visible = |names: &[String]| names.iter().map(|name| shown(name)).collect::<Vec<_>>();
+        let visible =
+            |names: &[String]| names.iter().map(|name| display_text(name)).collect::<Vec<_>>();
         axis.functions = visible(&axis.rows.functions);
         axis.clients = visible(&axis.rows.clients);
         axis.n_nodes = axis.rows.nodes.len();
         (axis.drawn, axis.weights) = (axis.rows.rows.len(), axis.rows.weights);
-        axis.flags = sources.broken.iter().map(|broken| axis.flag(broken, &order)).collect();
-        let logs = sources.folder.map(|folder| Logs::read(folder, &nodes)).unwrap_or_default();
-        axis.label(17, "whole run", "ink-2");
-        fill(&mut axis, sources, &logs);
+        axis.flags = sources
+            .violations
+            .iter()
+            .map(|violation| axis.violation_flag(violation, &order))
+            .collect();
+        let logs =
+            sources.run_dir.map(|run_dir| NodeLogs::read(run_dir, &nodes)).unwrap_or_default();
+        axis.add_label(17, "whole run", "ink-2");
+        add_lanes(&mut axis, sources, &logs);
         Some(axis)
     }
 
-    fn flag(&self, broken: &Broken, order: &[u32]) -> Flag {
+    fn violation_flag(&self, violation: &ViolationSpan, order: &[u32]) -> ViolationFlag {
         let number =
-            |place: usize| order.iter().zip(1..).find(|(other, _)| **other as usize == place);
-        Flag {
-            from: self.us(broken.from_ns),
-            to: self.us(broken.to_ns),
-            label: shown(&broken.label),
-            operation: broken.place.and_then(number).map(|(_, number)| number),
+            |index: usize| order.iter().zip(1..).find(|(other, _)| **other as usize == index);
+        ViolationFlag {
+            from: self.offset_us(violation.from_ns),
+            to: self.offset_us(violation.to_ns),
+            label: display_text(&violation.label),
+            operation: violation.operation_index.and_then(number).map(|(_, number)| number),
         }
     }
 
     /// Returns the encoded operations and the axis as JSON, which must follow them in the page.
-    pub(super) fn data(&mut self) -> (String, String) {
-        let packed = pack(&self.rows.rows, self.rows.clients.len(), &self.told);
+    pub(super) fn encode_for_page(&mut self) -> (String, String) {
+        let packed = encode_columns(&self.rows.rows, self.rows.clients.len(), &self.told);
         self.bytes = packed.bytes;
-        (packed.text, codec::json(self))
+        (packed.text, codec::to_json(self))
     }
 
     /// Renders the whole run as a picture that needs no script.
-    pub(super) fn still(&self) -> Markup {
-        still::drawing(self).markup()
+    pub(super) fn static_picture(&self) -> Markup {
+        static_svg::draw_static_chart(self).to_inline_svg()
     }
 
     /// Returns true if any violation is marked.
@@ -245,7 +260,7 @@ impl Axis {
     }
 
     /// Returns the total number of operations.
-    pub(super) fn n_counted(&self) -> u64 {
+    pub(super) fn n_operations(&self) -> u64 {
         self.counts.iter().flatten().sum()
     }
 
@@ -254,46 +269,47 @@ impl Axis {
         self.drawn
     }
 
-    fn us(&self, time_ns: u64) -> u64 {
+    fn offset_us(&self, time_ns: u64) -> u64 {
         (time_ns / 1_000).saturating_sub(self.origin).min(self.length)
     }
 
-    fn part(&self, at_us: u64) -> usize {
-        (at_us as usize * PARTS / self.length as usize).min(PARTS - 1)
+    fn bucket_index(&self, at_us: u64) -> usize {
+        (at_us as usize * N_BUCKETS / self.length as usize).min(N_BUCKETS - 1)
     }
 
     /// Appends a lane and returns the top of its content, in pixels.
-    fn lane(&mut self, name: &'static str, height: u32, draws: Option<Draws>) -> u32 {
-        let top = self.height + HEAD_PX;
-        self.lanes.push(Lane { name, top, height, draws });
+    fn add_lane(&mut self, name: &'static str, height: u32, chart: Option<LaneChart>) -> u32 {
+        let top = self.height + LANE_TITLE_PX;
+        self.lanes.push(AxisLane { name, top, height, draws: chart });
         self.height = top + height + GAP_PX;
         top
     }
 
     /// Adds a thin horizontal line across the whole axis.
-    fn line(&mut self, y: u32, color: &'static str) {
+    fn add_line(&mut self, y: u32, color: &'static str) {
         let (label, tip) = (String::new(), String::new());
-        self.bars.push(Bar { from: 0, to: self.length, y, height: 1, color, label, tip });
+        self.bars.push(AxisBar { from: 0, to: self.length, y, height: 1, color, label, tip });
     }
 
-    fn label(&mut self, y: u32, text: &str, color: &'static str) {
-        self.labels.push(Label { y, text: shown(text), color });
+    fn add_label(&mut self, y: u32, text: &str, color: &'static str) {
+        self.labels.push(GutterLabel { y, text: display_text(text), color });
     }
 }
 
 /// Returns the time ranges around violations and fault boundaries in which no operation is omitted.
-fn telling(sources: &Sources<'_>) -> Vec<(u64, u64)> {
+fn detail_ranges(sources: &AxisSources<'_>) -> Vec<(u64, u64)> {
     let around = |from_ns: u64, to_ns: u64| {
-        (from_ns.saturating_sub(TELLING_NS), to_ns.saturating_add(TELLING_NS))
+        (from_ns.saturating_sub(DETAIL_MARGIN_NS), to_ns.saturating_add(DETAIL_MARGIN_NS))
     };
     let edges = sources.timeline.injections.iter().flat_map(|injection| {
         [injection.applied_ns, injection.heal_asked_ns].into_iter().flatten()
     });
-    let broken = sources.broken.iter().map(|broken| around(broken.from_ns, broken.to_ns));
-    edges.map(|edge_ns| around(edge_ns, edge_ns)).chain(broken).collect()
+    let violation =
+        sources.violations.iter().map(|violation| around(violation.from_ns, violation.to_ns));
+    edges.map(|edge_ns| around(edge_ns, edge_ns)).chain(violation).collect()
 }
 
 /// Escapes and truncates untrusted text for display.
-fn shown(text: &str) -> String {
-    visible(text, CHARS_MAX)
+fn display_text(text: &str) -> String {
+    printable(text, CHARS_MAX)
 }

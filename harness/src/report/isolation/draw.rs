@@ -1,10 +1,10 @@
 //! Draws an isolation violation as a column of transactions with arrows for their dependencies.
 
 use maud::html;
-use squall_checker::transactions::Violation;
+use squall_checker::transactions::IsolationViolation;
 
-use crate::report::svg::{CHAR_PX, Drawing, SMALL_PX, n, path, rounded, text};
-use crate::report::witness::words::{columns, long};
+use crate::report::svg::{CHAR_PX, SMALL_CHAR_PX, SvgDrawing, coord, path, rounded_rect, text};
+use crate::report::witness::short_text::{truncate_long, width_in_columns};
 
 /// Height of a transaction's box; `ROW_PX` is the distance between rows.
 const BOX_PX: f64 = 26.0;
@@ -15,39 +15,39 @@ const LEFT_PX: f64 = 12.0;
 const TOP_PX: f64 = 12.0;
 
 /// Horizontal bulge of an arrow per row that it spans.
-const SWING_PX: f64 = 26.0;
+const BULGE_PX: f64 = 26.0;
 
 /// Draws the dependency diagram. `name` is its accessible name, for screen readers.
-pub(super) fn drawing(violation: &Violation, name: String) -> Drawing {
+pub(super) fn draw_violation(violation: &IsolationViolation, name: String) -> SvgDrawing {
     let labels: Vec<String> = (1..)
         .zip(&violation.transactions)
-        .map(|(number, shown)| format!("T{number}  {}", long(&shown.text)))
+        .map(|(number, shown)| format!("T{number}  {}", truncate_long(&shown.text)))
         .collect();
-    let longest = labels.iter().map(|label| columns(label)).fold(0.0, f64::max);
+    let longest = labels.iter().map(|label| width_in_columns(label)).fold(0.0, f64::max);
     let width = longest * CHAR_PX + 20.0;
     let right = LEFT_PX + width;
     let middle = |row: usize| TOP_PX + ROW_PX * row as f64 + BOX_PX / 2.0;
     let n_rows = labels.len();
     let arrow = |(number, (from, to, _)): (usize, &(usize, usize, String))| {
         // Two arrows between the same rows must not hide each other.
-        let apart = if from < to { -5.0 } else { 5.0 };
-        let (y0, y1) = (middle(*from) + apart, middle(*to) + apart);
-        let swing =
-            right + SWING_PX * from.abs_diff(*to) as f64 + if from < to { 6.0 } else { 24.0 };
+        let offset = if from < to { -5.0 } else { 5.0 };
+        let (y0, y1) = (middle(*from) + offset, middle(*to) + offset);
+        let bulge =
+            right + BULGE_PX * from.abs_diff(*to) as f64 + if from < to { 6.0 } else { 24.0 };
         let line = format!(
             "M{} {}C{} {} {} {} {} {}",
-            n(right),
-            n(y0),
-            n(swing),
-            n(y0),
-            n(swing),
-            n(y1),
-            n(right + 7.0),
-            n(y1)
+            coord(right),
+            coord(y0),
+            coord(bulge),
+            coord(y0),
+            coord(bulge),
+            coord(y1),
+            coord(right + 7.0),
+            coord(y1)
         );
-        let tip = format!("M{} {}l8 -4v8z", n(right), n(y1));
+        let tip = format!("M{} {}l8 -4v8z", coord(right), coord(y1));
         // The Bézier curve extends three quarters of the way to its control points.
-        let x = right + 0.75 * (swing - right) + 4.0;
+        let x = right + 0.75 * (bulge - right) + 4.0;
         html! {
             (path(&line, "mark"))
             (path(&tip, "tip-wrong"))
@@ -56,11 +56,16 @@ pub(super) fn drawing(violation: &Violation, name: String) -> Drawing {
     };
     let marks = html! {
         @for (row, label) in labels.iter().enumerate() {
-            (rounded([LEFT_PX, middle(row) - BOX_PX / 2.0, width, BOX_PX], 4.0, "proof"))
+            (rounded_rect([LEFT_PX, middle(row) - BOX_PX / 2.0, width, BOX_PX], 4.0, "proof"))
             (text(LEFT_PX + 10.0, middle(row) + 4.0, "start", "label", label))
         }
         @for numbered in (1..).zip(&violation.arrows) { (arrow(numbered)) }
     };
-    let swing = SWING_PX * n_rows as f64 + 24.0 + 3.0 * SMALL_PX;
-    Drawing { width: right + swing, height: TOP_PX + ROW_PX * n_rows as f64, name, marks }
+    let bulge = BULGE_PX * n_rows as f64 + 24.0 + 3.0 * SMALL_CHAR_PX;
+    SvgDrawing {
+        width: right + bulge,
+        height: TOP_PX + ROW_PX * n_rows as f64,
+        name,
+        elements: marks,
+    }
 }

@@ -6,30 +6,30 @@ use super::*;
 
 /// An operation as `(f, outcome, invocation_ms, completion_ms)`. The outcome is `ok`, `info` or the
 /// error kind of a failure.
-type Row = (&'static str, &'static str, u64, u64);
+type OutageTestOperation = (&'static str, &'static str, u64, u64);
 
-fn outages(rows: &[Row]) -> Outages {
+fn find_outages(rows: &[OutageTestOperation]) -> Outages {
     let mut lines = Vec::new();
-    for (index, &(f, end, from_ms, to_ms)) in rows.iter().enumerate() {
+    for (index, &(f, outcome, from_ms, to_ms)) in rows.iter().enumerate() {
         // Process 0 acquires the lock, so it must also be the process that releases it.
         let process = if f == "release" { 0 } else { index };
         let value = if f == "cas" { json!([1, 2]) } else { json!(index) };
-        let kind = if ["ok", "info"].contains(&end) { end } else { "fail" };
+        let kind = if ["ok", "info"].contains(&outcome) { outcome } else { "fail" };
         let line = |kind: &str, ms: u64| json!({"time": ms * NS_PER_MS, "type": kind, "process": process, "f": f, "key": "k", "value": value});
         let mut completion = line(kind, to_ms);
         if kind == "fail" {
-            completion["error"] = json!({"kind": end});
+            completion["error"] = json!({"kind": outcome});
         }
         lines.extend([(from_ms, line("invoke", from_ms)), (to_ms, completion)]);
     }
     lines.sort_by_key(|(ms, _)| *ms);
     let text: Vec<String> = lines.iter().map(|(_, line)| line.to_string()).collect();
     let history = History::read(text.join("\n").as_bytes()).expect("a history");
-    Outages::of(&history, &Timeline::of(&history))
+    Outages::from_history(&history, &Timeline::from_history(&history))
 }
 
-fn longest(rows: &[Row]) -> [Option<u64>; 2] {
-    let Outages { reads, writes } = outages(rows);
+fn longest_outages_ms(rows: &[OutageTestOperation]) -> [Option<u64>; 2] {
+    let Outages { reads, writes } = find_outages(rows);
     [reads, writes].map(|kind| kind.map(|kind| kind.longest_ms))
 }
 
@@ -43,23 +43,30 @@ fn reads_that_go_on_do_not_end_an_outage_of_writes() {
         ("write", "ok", 16_999, 17_000),
         ("write", "ok", 19_999, 20_000),
     ];
-    assert_eq!(longest(&rows), [Some(0), Some(16_000)]);
-    assert_eq!(outages(&rows).writes.and_then(Availability::share), Some(0.2));
+    assert_eq!(longest_outages_ms(&rows), [Some(0), Some(16_000)]);
+    assert_eq!(find_outages(&rows).writes.and_then(OutageStats::available_fraction), Some(0.2));
     assert_eq!(
-        outages(&rows).lines()[0],
+        find_outages(&rows).report_lines()[0],
         "longest outage: reads none, writes 16 000 ms from 1.0 s"
     );
 }
 
 #[test]
-fn a_mismatch_and_a_held_lock_are_answers() {
-    let with = |second: Row| longest(&[("cas", "ok", 0, 1), second, ("cas", "ok", 900, 901)])[1];
+fn a_cas_mismatch_and_a_held_lock_are_not_outages() {
+    let with = |second: OutageTestOperation| {
+        longest_outages_ms(&[("cas", "ok", 0, 1), second, ("cas", "ok", 900, 901)])[1]
+    };
     assert_eq!(with(("cas", "mismatch", 100, 101)), Some(0));
     assert_eq!(with(("cas", "refused", 100, 101)), Some(801));
     let lock = |release_ms: u64| {
         let release = ("release", "ok", release_ms, release_ms + 1);
         let last = ("acquire", "ok", 900, 901);
-        longest(&[("acquire", "ok", 0, 1), ("acquire", "refused", 100, 101), release, last])[1]
+        longest_outages_ms(&[
+            ("acquire", "ok", 0, 1),
+            ("acquire", "refused", 100, 101),
+            release,
+            last,
+        ])[1]
     };
     assert_eq!(lock(800), Some(0));
     assert_eq!(lock(50), Some(801), "the lock was free, so the store was unavailable");
@@ -68,18 +75,24 @@ fn a_mismatch_and_a_held_lock_are_answers() {
 #[test]
 fn a_store_that_answers_late_has_an_outage_and_one_that_is_always_slow_has_none() {
     let late = [("read", "ok", 0, 1), ("read", "ok", 10, 810), ("read", "ok", 900, 901)];
-    assert_eq!(longest(&late), [Some(800), None]);
+    assert_eq!(longest_outages_ms(&late), [Some(800), None]);
     let slow = [("read", "ok", 0, 300), ("read", "ok", 301, 620), ("read", "ok", 621, 900)];
-    assert_eq!(longest(&slow), [Some(0), None]);
+    assert_eq!(longest_outages_ms(&slow), [Some(0), None]);
 }
 
 #[test]
 fn a_refusal_while_the_store_serves_another_client_is_no_outage() {
-    assert_eq!(longest(&[("write", "ok", 0, 30), ("write", "refused", 10, 11)]), [None, Some(0)]);
+    assert_eq!(
+        longest_outages_ms(&[("write", "ok", 0, 30), ("write", "refused", 10, 11)]),
+        [None, Some(0)]
+    );
 }
 
 #[test]
 fn an_outage_without_an_end_lasts_until_the_last_attempt() {
     let rows = [("write", "ok", 0, 1), ("write", "refused", 10, 11), ("write", "refused", 99, 110)];
-    assert_eq!(outages(&rows).lines()[0], "longest outage: writes 100 ms from 0.0 s to the end");
+    assert_eq!(
+        find_outages(&rows).report_lines()[0],
+        "longest outage: writes 100 ms from 0.0 s to the end"
+    );
 }

@@ -3,26 +3,26 @@
 //!
 //! This module arranges the text from [`super::summary`] and the chart from [`super::axis`].
 
+mod explanation;
 mod tables;
 #[cfg(test)]
 mod tests;
-mod why;
 
 use std::path::Path;
 
 use maud::{Markup, html};
-use squall_checker::judge::timeline::Timeline;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::verdict::Verdict;
 
-use super::axis::{Axis, Sources};
-use super::hints::pasted;
-use super::markup::{data, script};
-use super::page::{Kind, crumb, frame, sentence};
-use super::summary::Summary;
-use super::words::{count, plural, seconds};
-use super::{Material, Report, account, known, losses, numbers_text, spacetime, text};
-use crate::results::Page;
-use crate::systems::program::Program;
+use super::axis::{AxisSources, TimeAxis};
+use super::formatting::{format_count, ns_as_seconds, plural};
+use super::hints::shell_quote_path;
+use super::markup::{data_element, script_element};
+use super::page::{PageKind, breadcrumb, render_document, to_sentence};
+use super::summary::ReportSummary;
+use super::{PageInputs, Report, account, known_bugs, losses, spacetime, stats_text, text};
+use crate::results::RenderedReport;
+use crate::systems::program::TestedProgram;
 
 /// JavaScript for the interactive time-axis chart.
 const SCRIPT: &str = include_str!("../assets/axis.js");
@@ -34,55 +34,59 @@ const SCRIPT_HASH: &str = "6I/ko2XJIQ5ZZ9L9qWZ6KCruC0hNNKjEeIWNmdEXyZs=";
 const LOST_FILES_MAX: usize = 5;
 
 /// Renders `report.html` and its JSON counterpart, `report.json`.
-pub(crate) fn page(report: &Report, of: &Material<'_>) -> Page {
-    let timeline = Timeline::of(of.history);
-    let summary = Summary::of(report, of, &timeline);
-    let named = pasted(Path::new(of.named));
-    let mut axis = Axis::of(&Sources {
-        history: of.history,
+pub(crate) fn render_run_page(report: &Report, inputs: &PageInputs<'_>) -> RenderedReport {
+    let timeline = Timeline::from_history(inputs.history);
+    let summary = ReportSummary::new(report, inputs, &timeline);
+    let path_arg = shell_quote_path(Path::new(inputs.named));
+    let mut axis = TimeAxis::from_sources(&AxisSources {
+        history: inputs.history,
         timeline: &timeline,
-        traces: of.traces,
-        folder: of.folder,
-        broken: &summary.broken,
-        named: &named,
+        traces: inputs.traces,
+        run_dir: inputs.folder,
+        violations: &summary.broken,
+        run_name: &path_arg,
     });
-    let packed = axis.as_mut().map(Axis::data);
-    let messages = spacetime::exhibit(&report.judgement.findings);
-    let title = format!("{}: {}", summary.verdict, of.named);
+    let packed = axis.as_mut().map(TimeAxis::encode_for_page);
+    let messages = spacetime::violation_figure(&report.judgement.findings);
+    let title = format!("{}: {}", summary.verdict, inputs.named);
     let sections = [
-        (why::title(summary.verdict), "why", why::section(report, of, &summary)),
-        (when_title(&summary), "when", axis.as_ref().map(when).unwrap_or_default()),
+        (
+            explanation::section_title(summary.verdict),
+            "why",
+            explanation::render_section(report, inputs, &summary),
+        ),
+        (timeline_title(&summary), "when", axis.as_ref().map(timeline_section).unwrap_or_default()),
         (
             "Messages around the violation",
             "messages",
-            messages.map(|messages| messages.body()).unwrap_or_default(),
+            messages.map(|messages| messages.render_body()).unwrap_or_default(),
         ),
-        ("Rules", "rules", tables::rules(&summary)),
-        ("Faults", "faults", tables::faults(&summary)),
-        ("Latency by phase", "latency", tables::latency(&summary)),
-        ("Configuration and files", "everything", tables::everything(report, of, &summary)),
+        ("Rules", "rules", tables::rules_table(&summary)),
+        ("Faults", "faults", tables::faults_table(&summary)),
+        ("Latency by phase", "latency", tables::latency_table(&summary)),
+        ("Configuration and files", "everything", tables::files_section(report, inputs, &summary)),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let body = html! {
         main {
-            (head(report, of, &summary))
+            (page_header(report, inputs, &summary))
             nav {
                 @for (_, id, _) in &sections { a href=(format!("#{id}")) { (nav_label(id)) } }
-                (pill(summary.verdict))
+                (verdict_badge(summary.verdict))
             }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
         }
         @if let Some((operations, axis)) = &packed {
-            (data("axis", "application/json", axis))
-            (data("operations", "text/plain", operations))
-            (script(SCRIPT))
+            (data_element("axis", "application/json", axis))
+            (data_element("operations", "text/plain", operations))
+            (script_element(SCRIPT))
         }
     };
-    let kind = if packed.is_some() { Kind::Scripted(SCRIPT_HASH) } else { Kind::Still };
-    Page { html: frame(&title, kind, &body), json: summary.json() }
+    let kind = if packed.is_some() { PageKind::Scripted(SCRIPT_HASH) } else { PageKind::Static };
+    RenderedReport { html: render_document(&title, kind, &body), json: summary.to_json() }
 }
 
-fn when_title(summary: &Summary<'_>) -> &'static str {
+fn timeline_title(summary: &ReportSummary<'_>) -> &'static str {
     if summary.broken.is_empty() { "Timeline" } else { "Timeline of the violation" }
 }
 
@@ -97,7 +101,7 @@ fn nav_label(id: &str) -> String {
 }
 
 /// Returns the symbol and CSS class of a verdict. Colour alone must never convey a verdict.
-pub(crate) fn sign(verdict: Verdict) -> (&'static str, &'static str) {
+pub(crate) fn verdict_style(verdict: Verdict) -> (&'static str, &'static str) {
     match verdict {
         Verdict::Valid => ("✓", "good"),
         Verdict::Invalid => ("✕", "bad"),
@@ -108,44 +112,44 @@ pub(crate) fn sign(verdict: Verdict) -> (&'static str, &'static str) {
 }
 
 /// Renders a verdict as a small badge.
-pub(crate) fn pill(verdict: Verdict) -> Markup {
-    let (sign, token) = sign(verdict);
-    html! { span class=(format!("pill {token}")) { (sign) " " (verdict.word()) } }
+pub(crate) fn verdict_badge(verdict: Verdict) -> Markup {
+    let (symbol, class) = verdict_style(verdict);
+    html! { span class=(format!("pill {class}")) { (symbol) " " (verdict.label()) } }
 }
 
 /// Renders the page header: the verdict, a one-sentence summary, its context and six key facts.
-fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
-    let (sign, token) = sign(summary.verdict);
-    let word = summary.verdict.word().to_uppercase();
+fn page_header(report: &Report, inputs: &PageInputs<'_>, summary: &ReportSummary<'_>) -> Markup {
+    let (symbol, class) = verdict_style(summary.verdict);
+    let word = summary.verdict.label().to_uppercase();
     let until = if summary.interrupted { ", interrupted" } else { "" };
     html! {
-        @if let Some(header) = &of.history.header { (crumb(header, &[])) }
-        h1 { span class=(token) { (sign) " " (word) (until) } b { (summary.sentence) } }
+        @if let Some(header) = &inputs.history.header { (breadcrumb(header, &[])) }
+        h1 { span class=(class) { (symbol) " " (word) (until) } b { (summary.sentence) } }
         ul.lead {
             @if let Some(rule) = &summary.rule { li { "Rule: " (rule.replace('`', "")) } }
             @if let Some(meanwhile) = &summary.meanwhile { li { (meanwhile) } }
             @if let Some(account) = summary.account {
-                li { "Observed: " (account::sentence(account)) "." }
+                li { "Observed: " (account::evidence_summary(account)) "." }
                 @for gap in account.gaps.iter().filter(|gap| !gap.withholds_valid) {
-                    li { (sentence(&gap.message.replace('`', ""))) }
+                    li { (to_sentence(&gap.message.replace('`', ""))) }
                 }
             }
-            @for (kind, it) in summary.outages.kinds() {
+            @for (kind, it) in summary.outages.by_kind() {
                 li {
                     "Longest outage for " (kind) ": " (it.describe_longest()) ". Available "
-                    (it.describe_share()) " of the time."
+                    (it.available_percent()) " of the time."
                 }
             }
-            @for lost in losses::of_disks(&report.objects.evidence.losses, LOST_FILES_MAX) {
-                li { (sentence(&lost.replace('`', ""))) }
+            @for lost in losses::describe_disk_losses(&report.objects.evidence.losses, LOST_FILES_MAX) {
+                li { (to_sentence(&lost.replace('`', ""))) }
             }
-            @for found in known::bugs(report) {
+            @for found in known_bugs::known_bugs(report) {
                 li {
                     "This known bug could be the cause: " (found.about) " (fixed in " (found.fixed_in)
-                    "): " (reference(&found.reference))
+                    "): " (bug_link(&found.reference))
                 }
             }
-            @if let Some(program) = of.history.header.as_ref().and_then(Program::in_header) {
+            @if let Some(program) = inputs.history.header.as_ref().and_then(TestedProgram::from_header) {
                 li { "Program under test: " (program.describe()) }
             }
             @if let Some(setting) = &summary.setting {
@@ -156,7 +160,7 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
             }
         }
         dl.facts {
-            @for (name, value, detail) in facts(report, of, summary) {
+            @for (name, value, detail) in key_facts(report, inputs, summary) {
                 div { dt { (name) } dd { b { (value) } " " (detail) } }
             }
         }
@@ -164,64 +168,64 @@ fn head(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
 }
 
 /// Renders a bug reference, as a link if it is a URL or a GitHub issue like `etcd-io/etcd#14370`.
-fn reference(named: &str) -> Markup {
-    let issue = named.split_once('#').filter(|(project, number)| {
+fn bug_link(reference: &str) -> Markup {
+    let issue = reference.split_once('#').filter(|(project, number)| {
         let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
         is_number && project.split('/').count() == 2 && !project.contains(' ')
     });
     match issue {
-        _ if named.starts_with("https://") => html! { a href=(named) { (named) } },
+        _ if reference.starts_with("https://") => html! { a href=(reference) { (reference) } },
         Some((project, number)) => html! {
-            a href=(format!("https://github.com/{project}/issues/{number}")) { (named) }
+            a href=(format!("https://github.com/{project}/issues/{number}")) { (reference) }
         },
-        None => html! { (named) },
+        None => html! { (reference) },
     }
 }
 
-fn facts(
+fn key_facts(
     report: &Report,
-    of: &Material<'_>,
-    summary: &Summary<'_>,
+    inputs: &PageInputs<'_>,
+    summary: &ReportSummary<'_>,
 ) -> Vec<(&'static str, String, String)> {
-    let numbers = &report.numbers;
-    let (system, settings) = match &of.history.header {
+    let stats = &report.numbers;
+    let (system, settings) = match &inputs.history.header {
         Some(header) => header.system.split_once([',', ' ']).unwrap_or((&header.system, "")),
         None => ("unknown", "recorded by another tool"),
     };
-    let clients = of.history.header.as_ref().map_or_else(String::new, |header| {
+    let clients = inputs.history.header.as_ref().map_or_else(String::new, |header| {
         format!("{}, {}", header.workload, plural(u64::from(header.clients), "client"))
     });
     let model = report.objects.model.to_owned();
     let outcomes = format!(
         "{} ok, {} failed, {} unknown",
-        count(summary.outcomes.ok),
-        count(summary.outcomes.failed),
-        count(summary.outcomes.unknown)
+        format_count(summary.outcomes.ok),
+        format_count(summary.outcomes.failed),
+        format_count(summary.outcomes.unknown)
     );
-    let faults = text::faults(&numbers.faults, &report.objects.evidence.refusals);
+    let faults = text::describe_faults(&stats.faults, &report.objects.evidence.refusals);
     let (n_faults, faults) = faults.split_once(": ").unwrap_or((&faults, ""));
-    let broken = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Invalid).count();
-    let hold = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Valid).count();
-    let rules = match broken {
-        0 if hold == summary.rules.len() => "all passed".to_owned(),
-        broken => format!("{broken} violated"),
+    let n_violated = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Invalid).count();
+    let n_passed = summary.rules.iter().filter(|rule| rule.verdict == Verdict::Valid).count();
+    let rules = match n_violated {
+        0 if n_passed == summary.rules.len() => "all passed".to_owned(),
+        n_violated => format!("{n_violated} violated"),
     };
     vec![
         ("System", system.to_owned(), settings.trim().to_owned()),
         ("Workload", model, clients),
-        ("Operations", count(summary.outcomes.all()), outcomes),
+        ("Operations", format_count(summary.outcomes.total()), outcomes),
         ("Faults", n_faults.to_owned(), faults.to_owned()),
         (
             "Length",
-            format!("{} s", seconds(numbers.load_ms * 1_000_000)),
+            format!("{} s", ns_as_seconds(stats.load_ms * 1_000_000)),
             "of client load".to_owned(),
         ),
-        ("Rules", rules, format!("{hold} of {} passed", summary.rules.len())),
+        ("Rules", rules, format!("{n_passed} of {} passed", summary.rules.len())),
     ]
 }
 
 /// Renders the timeline section: a static chart that the script replaces with an interactive one.
-fn when(axis: &Axis) -> Markup {
+fn timeline_section(axis: &TimeAxis) -> Markup {
     let keys = [
         ("v", "✕ Violation", axis.has_flags()),
         ("0", "Whole run", true),
@@ -229,7 +233,7 @@ fn when(axis: &Axis) -> Markup {
         ("+", "Zoom in", true),
         ("-", "Zoom out", true),
     ];
-    let (drawn, all) = (axis.n_drawn() as u64, axis.n_counted());
+    let (drawn, all) = (axis.n_drawn() as u64, axis.n_operations());
     html! {
         div.panel {
             p.tools {
@@ -239,7 +243,7 @@ fn when(axis: &Axis) -> Markup {
                 output id="range" {}
             }
             div.stage {
-                (axis.still())
+                (axis.static_picture())
                 canvas id="lanes" tabindex="0" role="img"
                     aria-label="timeline: use the arrow keys to pan, and plus and minus to zoom" {}
                 i id="cursor" hidden {}
@@ -257,7 +261,7 @@ fn when(axis: &Axis) -> Markup {
         }
         @if drawn < all {
             p.note {
-                (count(drawn)) " of " (count(all)) " operations are drawn individually: "
+                (format_count(drawn)) " of " (format_count(all)) " operations are drawn individually: "
                 "the unusual ones (such as slow operations), "
                 "and a uniform sample of the rest. The tables include all operations."
             }
@@ -266,7 +270,7 @@ fn when(axis: &Axis) -> Markup {
 }
 
 /// Renders a link that zooms the timeline to an interval, with half a second of margin.
-fn at(from_ns: u64, to_ns: u64, text: &str) -> Markup {
+fn timeline_link(from_ns: u64, to_ns: u64, text: &str) -> Markup {
     let seconds = |time_ns: u64| format!("{:.3}", time_ns as f64 / 1e9);
     let link = format!(
         "#t={}-{}",
@@ -277,6 +281,6 @@ fn at(from_ns: u64, to_ns: u64, text: &str) -> Markup {
 }
 
 /// Describes a fault's target with the same text as the terminal report.
-fn on(fault: &super::numbers::FaultRow) -> String {
-    numbers_text::what(fault, &super::Limits::COMPACT)
+fn fault_target_text(fault: &super::stats::FaultStats) -> String {
+    stats_text::target_with_remark(fault, &super::ReportLimits::COMPACT)
 }

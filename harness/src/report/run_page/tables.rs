@@ -8,34 +8,36 @@ use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::{at, on, pill};
+use super::{fault_target_text, timeline_link, verdict_badge};
 use crate::report::crash_points;
-use crate::report::numbers::{FaultRow, Felt, FirstSuccess};
-use crate::report::page::{cells, table};
-use crate::report::serve::FILES as SERVED;
-use crate::report::summary::Summary;
-use crate::report::words::{count, millis, percent, seconds, shortened};
-use crate::report::{Material, Report, debug_build};
-use crate::results::RunFolder;
+use crate::report::formatting::{
+    format_count, ns_as_seconds, percent, truncate_chars, us_as_millis,
+};
+use crate::report::page::{html_table, text_cells};
+use crate::report::serve::RUN_FILES;
+use crate::report::stats::{FaultImpact, FaultStats, FirstSuccess};
+use crate::report::summary::ReportSummary;
+use crate::report::{PageInputs, Report, debug_build};
+use crate::results::RunDirectory;
 
 /// Maximum number of faults, and of files, that are listed.
 const ROWS_MAX: usize = 1_000;
 /// Maximum number of characters shown of an embedded file.
 const FILE_CHARS_MAX: usize = 20_000;
 
-pub(super) fn rules(summary: &Summary<'_>) -> Markup {
+pub(super) fn rules_table(summary: &ReportSummary<'_>) -> Markup {
     let rows = summary.rules.iter().map(|rule| {
         let found = html! {
             (rule.message)
-            @for line in rule.evidence.iter().take(20) { br; (shortened(line, 400)) }
+            @for line in rule.evidence.iter().take(20) { br; (truncate_chars(line, 400)) }
         };
         let name = html! { (rule.name) };
-        ([name, pill(rule.verdict), found], rule.verdict == Verdict::Invalid)
+        ([name, verdict_badge(rule.verdict), found], rule.verdict == Verdict::Invalid)
     });
-    table(["rule", "verdict", "evidence"], rows)
+    html_table(["rule", "verdict", "evidence"], rows)
 }
 
-pub(super) fn faults(summary: &Summary<'_>) -> Markup {
+pub(super) fn faults_table(summary: &ReportSummary<'_>) -> Markup {
     if summary.faults.is_empty() {
         return html! {};
     }
@@ -50,20 +52,20 @@ pub(super) fn faults(summary: &Summary<'_>) -> Markup {
         "slowest client, ms",
         "after heal, ms",
     ];
-    let points = crash_points::rows(summary.faults);
-    let points: Vec<_> = points.into_iter().map(|row| (cells(row), false)).collect();
+    let points = crash_points::table_rows(summary.faults);
+    let points: Vec<_> = points.into_iter().map(|row| (text_cells(row), false)).collect();
     html! {
-        (table(titles, summary.faults.iter().take(ROWS_MAX).map(fault)))
+        (html_table(titles, summary.faults.iter().take(ROWS_MAX).map(fault_row)))
         @if summary.faults.len() > ROWS_MAX {
             p.note { (summary.faults.len() - ROWS_MAX) " more faults are listed in verdict.json." }
         }
         @if !points.is_empty() {
-            (table(crash_points::TITLES, points.into_iter()))
+            (html_table(crash_points::COLUMN_TITLES, points.into_iter()))
         }
     }
 }
 
-fn fault(row: &FaultRow) -> ([Markup; 9], bool) {
+fn fault_row(row: &FaultStats) -> ([Markup; 9], bool) {
     let verified = match (row.bit, row.healed) {
         (true, true) => "took effect, healed",
         (true, false) => "took effect, not healed",
@@ -71,26 +73,26 @@ fn fault(row: &FaultRow) -> ([Markup; 9], bool) {
         (false, _) => "no effect",
     };
     let name = html! { b id=(format!("fault-{}", row.id)) { (row.id) " " (row.kind) } };
-    let mut cells = cells([const { String::new() }; 9]);
-    (cells[0], cells[1]) = (name, html! { (on(row)) });
+    let mut cells = text_cells([const { String::new() }; 9]);
+    (cells[0], cells[1]) = (name, html! { (fault_target_text(row)) });
     cells[4] = html! { (verified) };
     if let Some(felt) = &row.felt {
         let until_ns = felt.applied_ns + felt.lasted_ms * 1_000_000;
-        cells[2] = at(felt.applied_ns, until_ns, &seconds(felt.applied_ns));
-        cells[3] = html! { (seconds(felt.lasted_ms * 1_000_000)) };
-        let [served, first, slowest, healed] = self::felt(felt);
+        cells[2] = timeline_link(felt.applied_ns, until_ns, &ns_as_seconds(felt.applied_ns));
+        cells[3] = html! { (ns_as_seconds(felt.lasted_ms * 1_000_000)) };
+        let [served, first, slowest, healed] = self::impact(felt);
         (cells[5], cells[6], cells[7], cells[8]) = (served, first, slowest, healed);
     }
     (cells, false)
 }
 
-fn felt(felt: &Felt) -> [Markup; 4] {
+fn impact(felt: &FaultImpact) -> [Markup; 4] {
     let first = |first: FirstSuccess| match first {
         FirstSuccess::NothingTried => "-".to_owned(),
-        FirstSuccess::AfterMs(time_ms) => count(time_ms),
+        FirstSuccess::AfterMs(time_ms) => format_count(time_ms),
         FirstSuccess::Never => "never".to_owned(),
     };
-    cells([
+    text_cells([
         percent(felt.availability.ok, felt.availability.attempted),
         first(felt.first_success),
         first(felt.first_success_worst_client),
@@ -98,15 +100,15 @@ fn felt(felt: &Felt) -> [Markup; 4] {
     ])
 }
 
-pub(super) fn latency(summary: &Summary<'_>) -> Markup {
+pub(super) fn latency_table(summary: &ReportSummary<'_>) -> Markup {
     if summary.latency.is_empty() {
         return html! {};
     }
     let rows = summary.latency.iter().map(|row| {
-        let all = row.outcomes.all();
+        let all = row.outcomes.total();
         let quantiles = [row.p50_us, row.p95_us, row.p99_us, row.p999_us];
         let [p50, p95, p99, p999] = quantiles
-            .map(|time_us| if row.outcomes.ok == 0 { "-".into() } else { millis(time_us) });
+            .map(|time_us| if row.outcomes.ok == 0 { "-".into() } else { us_as_millis(time_us) });
         let texts = [
             row.f.clone(),
             row.phase.clone(),
@@ -114,41 +116,45 @@ pub(super) fn latency(summary: &Summary<'_>) -> Markup {
             p95,
             p99,
             p999,
-            count(row.outcomes.ok),
+            format_count(row.outcomes.ok),
             percent(row.outcomes.failed, all),
             percent(row.outcomes.unknown, all),
         ];
-        (cells(texts), false)
+        (text_cells(texts), false)
     });
     let titles =
         ["operation", "phase", "p50, ms", "p95", "p99", "p99.9", "ok", "failed", "unknown"];
     html! {
-        (table(titles, rows))
+        (html_table(titles, rows))
         @if summary.debug_build { p.note { (debug_build::WARNING) } }
     }
 }
 
 /// Renders the last section: notes, the plan, node start commands, and links to logs and files.
-pub(super) fn everything(report: &Report, of: &Material<'_>, summary: &Summary<'_>) -> Markup {
-    let header = of.history.header.as_ref();
+pub(super) fn files_section(
+    report: &Report,
+    inputs: &PageInputs<'_>,
+    summary: &ReportSummary<'_>,
+) -> Markup {
+    let header = inputs.history.header.as_ref();
     html! {
         @for note in summary.notes { p.note { "Note: " (note) "." } }
-        @if let Some(line) = report.objects.line() { p.note { (line) } }
-        @if let Some(folder) = of.folder {
-            (file("Test plan", &folder.plan()))
-            (file("How the plan was executed on this machine", &folder.resolved()))
+        @if let Some(line) = report.objects.summary_line() { p.note { (line) } }
+        @if let Some(run_dir) = inputs.folder {
+            (collapsible_file("Test plan", &run_dir.plan()))
+            (collapsible_file("How the plan was executed on this machine", &run_dir.resolved_plan()))
             @for node in header.iter().flat_map(|header| &header.nodes).take(100) {
-                (file(&format!("Start command of {node}"), &folder.node(node).command()))
+                (collapsible_file(&format!("Start command of {node}"), &run_dir.node(node).command()))
             }
-            (logs(folder, header.map(|header| header.nodes.as_slice()).unwrap_or_default()))
-            (files(folder.root()))
+            (log_links(run_dir, header.map(|header| header.nodes.as_slice()).unwrap_or_default()))
+            (file_list(run_dir.root()))
         }
     }
 }
 
 /// Renders links to the node logs that exist.
-fn logs(folder: &RunFolder, nodes: &[String]) -> Markup {
-    let has_log = |node: &&String| folder.node(node).log().is_file();
+fn log_links(run_dir: &RunDirectory, nodes: &[String]) -> Markup {
+    let has_log = |node: &&String| run_dir.node(node).log().is_file();
     let nodes: Vec<&String> = nodes.iter().filter(has_log).take(100).collect();
     html! {
         @if !nodes.is_empty() {
@@ -160,19 +166,20 @@ fn logs(folder: &RunFolder, nodes: &[String]) -> Markup {
     }
 }
 
-fn file(title: &str, path: &Path) -> Markup {
+fn collapsible_file(title: &str, path: &Path) -> Markup {
     let Ok(text) = fs::read_to_string(path) else { return html! {} };
-    html! { details { summary { (title) } pre { (shortened(&text, FILE_CHARS_MAX)) } } }
+    html! { details { summary { (title) } pre { (truncate_chars(&text, FILE_CHARS_MAX)) } } }
 }
 
 /// Files written after the page. They are not listed, so that re-rendering gives the same page.
-const LATER: [&str; 3] = ["report.html", "report.json", "history.sqh"];
+const WRITTEN_AFTER_PAGE: [&str; 3] = ["report.html", "report.json", "history.sqh"];
 
 /// Renders the list of files in the run directory.
-fn files(folder: &Path) -> Markup {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn file_list(dir: &Path) -> Markup {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let mut names: Vec<String> = names.filter(|name| !LATER.contains(&name.as_str())).collect();
+    let mut names: Vec<String> =
+        names.filter(|name| !WRITTEN_AFTER_PAGE.contains(&name.as_str())).collect();
     names.light_sort();
     html! {
         details {
@@ -180,7 +187,7 @@ fn files(folder: &Path) -> Markup {
             ul.files {
                 @for name in names.iter().take(ROWS_MAX) {
                     li {
-                        @if SERVED.iter().any(|(served, _)| served == name) {
+                        @if RUN_FILES.iter().any(|(served, _)| served == name) {
                             a href=(name) { (name) }
                         } @else { code { (name) } }
                     }

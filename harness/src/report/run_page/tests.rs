@@ -3,101 +3,109 @@
 use base64::Engine;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+use squall_checker::check::AvailableTraces;
 use squall_checker::history::History;
-use squall_checker::judge::Traces;
 use squall_checker::trace::NodeTraces;
 
 use super::{SCRIPT, SCRIPT_HASH};
-use crate::report::tests::story::Story;
-use crate::report::{Material, Report};
-use crate::results::Page;
+use crate::report::tests::fixture::RunFixture;
+use crate::report::{PageInputs, Report};
+use crate::results::RenderedReport;
 
-fn page(story: &Story) -> Page {
-    let history = History::read(story.text().as_bytes()).unwrap();
+fn render_page(fixture: &RunFixture) -> RenderedReport {
+    let history = History::read(fixture.to_jsonl().as_bytes()).unwrap();
     let traces = NodeTraces::default();
-    let report = Report::of(&history, Traces::AtHand(&traces));
-    let of = Material { history: &history, traces: Some(&traces), folder: None, named: "a-run" };
-    let page = report.page(&of);
-    assert_eq!(page, report.page(&of), "it follows from the history alone");
+    let report = Report::from_history(&history, AvailableTraces::AtHand(&traces));
+    let material =
+        PageInputs { history: &history, traces: Some(&traces), folder: None, named: "a-run" };
+    let page = report.page(&material);
+    assert_eq!(page, report.page(&material), "it follows from the history alone");
     page
 }
 
 /// Returns the text of the page's heading and the parsed JSON report.
-fn told(story: &Story) -> (String, Value) {
-    let Page { html, json } = page(story);
+fn heading_and_json(fixture: &RunFixture) -> (String, Value) {
+    let RenderedReport { html, json } = render_page(fixture);
     let heading = html.split_once("<h1>").unwrap().1.split_once("</h1>").unwrap().0;
-    let words: Vec<&str> =
+    let fragments: Vec<&str> =
         heading.split('<').map(|tag| tag.split_once('>').map_or(tag, |(_, text)| text)).collect();
-    (words.concat().replace('\n', " ").trim().to_owned(), serde_json::from_str(&json).unwrap())
+    (fragments.concat().replace('\n', " ").trim().to_owned(), serde_json::from_str(&json).unwrap())
 }
 
 #[test]
-fn a_valid_run_says_what_was_proved_and_on_how_much() {
-    let (heading, twin) = told(&Story::good());
+fn a_valid_run_shows_what_was_checked_and_the_operation_count() {
+    let (heading, data) = heading_and_json(&RunFixture::valid());
     assert_eq!(
         heading,
         "✓ VALID The history is linearizable: every operation appears to take effect at one \
          instant between its invocation and its response. The run had 697 operations and 2 faults."
     );
-    let rules = twin["rules"].as_array().unwrap();
+    let rules = data["rules"].as_array().unwrap();
     assert!(rules.len() >= 4 && rules.iter().all(|rule| rule["verdict"] == "valid"), "{rules:?}");
 }
 
 #[test]
 fn the_page_of_a_debug_build_warns_about_its_latencies() {
-    let mut story = Story::good();
-    assert!(!page(&story).html.contains("debug build"));
-    story.header["debug_build"] = json!(true);
-    assert!(page(&story).html.contains("debug build"));
-    assert_eq!(told(&story).1["debug_build"], true);
+    let mut fixture = RunFixture::valid();
+    assert!(!render_page(&fixture).html.contains("debug build"));
+    fixture.header["debug_build"] = json!(true);
+    assert!(render_page(&fixture).html.contains("debug build"));
+    assert_eq!(heading_and_json(&fixture).1["debug_build"], true);
 }
 
 #[test]
-fn a_violation_is_told_with_its_time_and_its_fault() {
-    let mut story = Story::good();
-    story.stale_read("k3");
-    let (heading, twin) = told(&story);
+fn a_violation_is_reported_with_its_time_and_active_faults() {
+    let mut fixture = RunFixture::valid();
+    fixture.add_stale_read("k3");
+    let (heading, data) = heading_and_json(&fixture);
     assert!(heading.starts_with("✕ INVALID Client "), "{heading}");
-    assert_eq!(twin["sentence"], twin["violations"][0]["sentence"]);
-    assert_eq!(twin["meanwhile"], "Faults active at that time: partition (halves) since 1.501 s.");
-    let html = page(&story).html;
+    assert_eq!(data["sentence"], data["violations"][0]["sentence"]);
+    assert_eq!(data["meanwhile"], "Faults active at that time: partition (halves) since 1.501 s.");
+    let html = render_page(&fixture).html;
     assert!(html.contains("data-key=\"v\""), "there is a way to the violation");
 }
 
 #[test]
 fn a_run_that_proves_nothing_names_a_remedy() {
-    let mut story = Story::good();
-    story.header["requested"] = json!(["partition", "kill", "pause"]);
-    let (heading, twin) = told(&story);
+    let mut fixture = RunFixture::valid();
+    fixture.header["requested"] = json!(["partition", "kill", "pause"]);
+    let (heading, data) = heading_and_json(&fixture);
     assert!(heading.starts_with("∅ VACUOUS "), "{heading}");
-    assert_eq!(twin["account"]["gaps"][0]["withholds_valid"], true);
-    assert!(twin["rules"][0]["evidence"][0].as_str().is_some_and(|it| it.starts_with("remedy: ")));
+    assert_eq!(data["account"]["gaps"][0]["withholds_valid"], true);
+    assert!(data["rules"][0]["evidence"][0].as_str().is_some_and(|it| it.starts_with("remedy: ")));
 }
 
 #[test]
-fn a_run_that_was_cut_or_not_healed_says_why_it_has_no_verdict() {
-    let mut story = Story::good();
-    story.end = None;
-    assert_eq!(told(&story).0, "? UNKNOWN The history is incomplete: the harness was killed.");
-    let mut story = Story::good();
-    story.change_stage(2, "healed", |value| value["probe"] = json!({"ok": false}));
-    assert!(told(&story).0.starts_with("! HARNESS ERROR "), "{}", told(&story).0);
+fn a_truncated_or_unhealed_run_explains_why_it_has_no_verdict() {
+    let mut fixture = RunFixture::valid();
+    fixture.end = None;
+    assert_eq!(
+        heading_and_json(&fixture).0,
+        "? UNKNOWN The history is incomplete: the harness was killed."
+    );
+    let mut fixture = RunFixture::valid();
+    fixture.change_stage(2, "healed", |value| value["probe"] = json!({"ok": false}));
+    assert!(
+        heading_and_json(&fixture).0.starts_with("! HARNESS ERROR "),
+        "{}",
+        heading_and_json(&fixture).0
+    );
 }
 
 #[test]
 fn a_history_without_operations_has_a_page_without_an_axis() {
     let history = History::read(&b""[..]).unwrap();
-    let report = Report::of(&history, Traces::Missing);
-    let of = Material { history: &history, traces: None, folder: None, named: "x" };
-    let html = report.page(&of).html;
+    let report = Report::from_history(&history, AvailableTraces::Missing);
+    let material = PageInputs { history: &history, traces: None, folder: None, named: "x" };
+    let html = report.page(&material).html;
     assert!(!html.contains("<script") && html.contains("VACUOUS"), "{html}");
 }
 
 #[test]
 fn the_page_fetches_nothing_and_has_no_handler_in_its_markup() {
-    let mut story = Story::good();
-    story.stale_read("k\"></script><img src=x onerror=a()>");
-    let html = page(&story).html;
+    let mut fixture = RunFixture::valid();
+    fixture.add_stale_read("k\"></script><img src=x onerror=a()>");
+    let html = render_page(&fixture).html;
     let markup = html.replace(SCRIPT, "");
     for tag in markup.split('<').filter_map(|piece| piece.split_once('>')).map(|(tag, _)| tag) {
         // Drops the attribute values, which may contain arbitrary text.

@@ -17,24 +17,25 @@ use tokio::runtime::Handle;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Streams `dir` to `sender` as a `.tar.gz` whose entries are under `name/`.
-pub(super) fn send(folder: &Path, name: &str, to: Sender<Bytes, io::Error>) {
-    let pipe = Pipe { to, chunk: Vec::with_capacity(CHUNK_BYTES), runtime: Handle::current() };
+pub(super) fn stream_archive(dir: &Path, name: &str, sender: Sender<Bytes, io::Error>) {
+    let pipe =
+        BodyWriter { sender, chunk: Vec::with_capacity(CHUNK_BYTES), runtime: Handle::current() };
     let mut archive = Builder::new(GzEncoder::new(pipe, Compression::fast()));
     // On an error the client has either disconnected or will detect the truncation from gzip's
     // trailer.
-    let _ = add(&mut archive, folder, Path::new(name))
+    let _ = append_dir(&mut archive, dir, Path::new(name))
         .and_then(|()| archive.into_inner()?.finish()?.flush());
 }
 
-fn add(archive: &mut Builder<impl Write>, folder: &Path, name: &Path) -> io::Result<()> {
-    let mut entries: Vec<_> = fs::read_dir(folder)?.flatten().collect();
+fn append_dir(archive: &mut Builder<impl Write>, dir: &Path, name: &Path) -> io::Result<()> {
+    let mut entries: Vec<_> = fs::read_dir(dir)?.flatten().collect();
     entries.light_sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
         let (path, name) = (entry.path(), name.join(entry.file_name()));
         // Skip symbolic links and sockets.
         let kind = entry.file_type()?;
         if kind.is_dir() && entry.file_name() != "data" {
-            add(archive, &path, &name)?;
+            append_dir(archive, &path, &name)?;
         } else if kind.is_file() {
             let file = File::open(path)?;
             let mut header = Header::new_gnu();
@@ -49,13 +50,13 @@ fn add(archive: &mut Builder<impl Write>, folder: &Path, name: &Path) -> io::Res
 }
 
 /// Adapter through which the blocking compression thread writes to the response body.
-struct Pipe {
-    to: Sender<Bytes, io::Error>,
+struct BodyWriter {
+    sender: Sender<Bytes, io::Error>,
     chunk: Vec<u8>,
     runtime: Handle,
 }
 
-impl Write for Pipe {
+impl Write for BodyWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.chunk.extend_from_slice(bytes);
         if self.chunk.len() >= CHUNK_BYTES {
@@ -69,7 +70,7 @@ impl Write for Pipe {
             return Ok(());
         }
         let chunk = Bytes::from(std::mem::take(&mut self.chunk));
-        let sent = self.runtime.block_on(self.to.send_data(chunk));
+        let sent = self.runtime.block_on(self.sender.send_data(chunk));
         sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))
     }
 }

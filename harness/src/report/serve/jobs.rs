@@ -7,32 +7,47 @@ use std::path::Path;
 use serde_json::Value;
 use squall_checker::verdict::Verdict;
 
-use super::runs::{Entry, empty};
+use super::runs::{RunIndexEntry, empty_card};
 use crate::codec;
-use crate::report::Card;
-use crate::report::words::shortened;
+use crate::report::RunCard;
+use crate::report::formatting::truncate_chars;
 
 /// A kind of job that makes many runs, with the names of its output files.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Job {
+pub(super) struct JobKind {
     /// Identifier used in the `?kind=` filter.
     pub(super) kind: &'static str,
     /// File name of the HTML report.
     pub(super) page: &'static str,
     /// File name of the JSON result.
-    data: &'static str,
+    json_file: &'static str,
     /// File name of the text report, whose first paragraph is the summary.
-    text: &'static str,
+    text_file: &'static str,
 }
 
-pub(super) const JOBS: [Job; 3] = [
-    Job { kind: "night", page: "fuzz.html", data: "summary.json", text: "summary.txt" },
-    Job { kind: "comparison", page: "compare.html", data: "compare.json", text: "compare.txt" },
-    Job { kind: "release check", page: "gate.html", data: "gate.json", text: "gate.txt" },
+pub(super) const JOB_KINDS: [JobKind; 3] = [
+    JobKind {
+        kind: "night",
+        page: "fuzz.html",
+        json_file: "summary.json",
+        text_file: "summary.txt",
+    },
+    JobKind {
+        kind: "comparison",
+        page: "compare.html",
+        json_file: "compare.json",
+        text_file: "compare.txt",
+    },
+    JobKind {
+        kind: "release check",
+        page: "gate.html",
+        json_file: "gate.json",
+        text_file: "gate.txt",
+    },
 ];
 
 /// Returns the display name of a kind of result. URLs keep the released `?kind=` values.
-pub(super) fn label(kind: &'static str) -> &'static str {
+pub(super) fn kind_label(kind: &'static str) -> &'static str {
     match kind {
         "night" => "fuzzing campaign",
         "release check" => "release gate",
@@ -41,7 +56,7 @@ pub(super) fn label(kind: &'static str) -> &'static str {
 }
 
 /// The files of a job that may be served in addition to its page.
-pub(super) const FILES: [&str; 12] = [
+pub(super) const JOB_FILES: [&str; 12] = [
     "summary.json",
     "summary.txt",
     "summary.md",
@@ -61,52 +76,61 @@ const SENTENCE_MAX: usize = 200;
 
 /// Returns the list entry of a job directory, or `None` if `dir` holds no job. `cached` is reused
 /// if the result file is unchanged.
-pub(super) fn entry(folder: &Path, name: &str, known: Option<&Entry>) -> Option<Entry> {
-    let changed = |file: &str| fs::metadata(folder.join(file)).and_then(|it| it.modified()).ok();
-    let judged = JOBS.iter().find_map(|job| Some((changed(job.data)?, job)));
-    let Some((changed, job)) = judged else {
+pub(super) fn read_job_entry(
+    dir: &Path,
+    name: &str,
+    cached: Option<&RunIndexEntry>,
+) -> Option<RunIndexEntry> {
+    let changed = |file: &str| fs::metadata(dir.join(file)).and_then(|it| it.modified()).ok();
+    let finished = JOB_KINDS.iter().find_map(|job| Some((changed(job.json_file)?, job)));
+    let Some((changed, job)) = finished else {
         // A campaign that is still running, was interrupted, or is one shard of several.
         let sentence = "no verdict yet: the campaign is still running, was interrupted, or is a shard that \
              needs `squall merge`";
-        let card = Card { sentence: sentence.into(), ..card(folder, name) };
+        let card = RunCard { sentence: sentence.into(), ..initial_card(dir, name) };
         let changed = changed("night.json")?;
-        return Some(Entry { changed, at: changed, card, job: Some(&JOBS[0]) });
+        return Some(RunIndexEntry {
+            modified_at: changed,
+            started_at: changed,
+            card,
+            job: Some(&JOB_KINDS[0]),
+        });
     };
-    if let Some(known) = known.filter(|known| known.changed == changed) {
-        return Some(known.clone());
+    if let Some(cached) = cached.filter(|cached| cached.modified_at == changed) {
+        return Some(cached.clone());
     }
-    let text = fs::read_to_string(folder.join(job.text)).unwrap_or_default();
+    let text = fs::read_to_string(dir.join(job.text_file)).unwrap_or_default();
     let paragraph = text.lines().take_while(|line| !line.trim().is_empty());
     // A comparison's summary spans several lines.
     let n_lines = if job.kind == "comparison" { usize::MAX } else { 1 };
     let first = paragraph.take(n_lines).collect::<Vec<_>>().join(" ");
-    let verdict = verdict(job, folder);
+    let verdict = read_job_verdict(job, dir);
     // A campaign's summary starts with its verdict, which has its own column.
-    let word = verdict.map(|verdict| verdict.word().to_uppercase()).unwrap_or_default();
+    let word = verdict.map(|verdict| verdict.label().to_uppercase()).unwrap_or_default();
     let sentence = first.strip_prefix(&word).unwrap_or(&first).trim();
-    let sentence = shortened(sentence, SENTENCE_MAX);
-    let card = Card { verdict, sentence, ..card(folder, name) };
-    Some(Entry { changed, at: changed, card, job: Some(job) })
+    let sentence = truncate_chars(sentence, SENTENCE_MAX);
+    let card = RunCard { verdict, sentence, ..initial_card(dir, name) };
+    Some(RunIndexEntry { modified_at: changed, started_at: changed, card, job: Some(job) })
 }
 
 /// Returns a job's card with the fields that are known before it has a verdict.
-fn card(folder: &Path, name: &str) -> Card {
-    let night = read(&folder.join("night.json")).unwrap_or_default();
-    let systems = night["systems"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    Card {
+fn initial_card(dir: &Path, name: &str) -> RunCard {
+    let campaign = read_json(&dir.join("night.json")).unwrap_or_default();
+    let systems = campaign["systems"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    RunCard {
         name: name.to_owned(),
         system: systems.collect::<Vec<_>>().join(", "),
-        seed: night["seed"].as_u64().unwrap_or(0),
-        ..empty()
+        seed: campaign["seed"].as_u64().unwrap_or(0),
+        ..empty_card()
     }
 }
 
 /// Reads the verdict of a job. Comparisons have none.
-fn verdict(job: &Job, folder: &Path) -> Option<Verdict> {
+fn read_job_verdict(job: &JobKind, dir: &Path) -> Option<Verdict> {
     if job.kind == "comparison" {
         return None;
     }
-    let data = read(&folder.join(job.data))?;
+    let data = read_json(&dir.join(job.json_file))?;
     if job.kind == "night" {
         return codec::from_value(&data["verdict"]).ok();
     }
@@ -118,6 +142,6 @@ fn verdict(job: &Job, folder: &Path) -> Option<Verdict> {
     Some(Verdict::merge(outcomes))
 }
 
-fn read(path: &Path) -> Option<Value> {
+fn read_json(path: &Path) -> Option<Value> {
     codec::from_json(&fs::read_to_string(path).ok()?).ok()
 }

@@ -4,10 +4,10 @@
 //! listing, and files in a fixed allowlist. [`runs`] indexes the runs, [`routes`] handles requests,
 //! and [`download`] archives a run.
 
-mod answer;
 mod download;
 mod jobs;
 mod query;
+mod routes;
 mod runs;
 #[cfg(test)]
 mod tests;
@@ -27,22 +27,22 @@ use tokio::net::TcpListener;
 
 use crate::exit::usage;
 
-pub(super) use self::answer::FILES;
-use self::answer::Site;
+pub(super) use self::routes::RUN_FILES;
+use self::routes::ResultsSite;
 
 /// Renders the page of failures across all campaigns in a directory, or returns `None` if it has no
 /// campaigns. The caller supplies it, so that this module does not depend on campaigns.
-pub(crate) type NightsPage = fn(&Path) -> Result<Option<String>>;
+pub(crate) type TrendsPageFn = fn(&Path) -> Result<Option<String>>;
 
 /// How long a client may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves the runs in `dir` until the process exits. `on_ready` receives the bound address.
 pub(crate) fn serve(
-    folder: &Path,
-    nights: NightsPage,
+    dir: &Path,
+    trends_page: TrendsPageFn,
     listen: SocketAddr,
-    ready: impl FnOnce(SocketAddr),
+    on_ready: impl FnOnce(SocketAddr),
 ) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -60,23 +60,23 @@ pub(crate) fn serve(
             _ => anyhow::Error::new(error).context(format!("cannot listen on {listen}")),
         })?;
         let address = listener.local_addr().context("cannot determine the listening address")?;
-        let site = Arc::new(Site::of(folder, nights, address));
-        site.prepare();
-        ready(address);
+        let site = Arc::new(ResultsSite::new(dir, trends_page, address));
+        site.warm_cache();
+        on_ready(address);
         loop {
             // A client that has already disconnected must not stop the server.
             let Ok((stream, _)) = listener.accept().await else { continue };
             let site = site.clone();
             tokio::spawn(async move {
-                let answer = service_fn(move |request| {
+                let service = service_fn(move |request| {
                     let site = site.clone();
-                    async move { Ok::<_, Infallible>(site.answer(&request).await) }
+                    async move { Ok::<_, Infallible>(site.response(&request).await) }
                 });
                 // A connection error affects only that client, which notices it anyway.
                 let _ = http1::Builder::new()
                     .timer(TokioTimer::new())
                     .header_read_timeout(REQUEST_TIMEOUT)
-                    .serve_connection(TokioIo::new(stream), answer)
+                    .serve_connection(TokioIo::new(stream), service)
                     .await;
             });
         }

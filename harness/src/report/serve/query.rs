@@ -7,15 +7,15 @@ use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::runs::Entry;
-use crate::report::Card;
+use super::runs::RunIndexEntry;
+use crate::report::RunCard;
 
-pub(super) const ROWS: usize = 200;
+pub(super) const ROWS_PER_PAGE: usize = 200;
 
 /// The column by which the run list is sorted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Sort {
+pub(super) enum SortColumn {
     /// By start time, newest first. A run's name begins with its start time.
     #[default]
     Newest,
@@ -28,31 +28,31 @@ pub(super) enum Sort {
     Seed,
 }
 
-impl Sort {
+impl SortColumn {
     /// All columns with their titles, in display order.
-    pub(super) const ALL: [(&'static str, Sort); 8] = [
-        ("run", Sort::Newest),
-        ("verdict", Sort::Verdict),
-        ("why", Sort::Sentence),
-        ("system", Sort::System),
-        ("workload", Sort::Workload),
-        ("faults", Sort::Faults),
-        ("operations", Sort::Operations),
-        ("seed", Sort::Seed),
+    pub(super) const ALL: [(&'static str, SortColumn); 8] = [
+        ("run", SortColumn::Newest),
+        ("verdict", SortColumn::Verdict),
+        ("why", SortColumn::Sentence),
+        ("system", SortColumn::System),
+        ("workload", SortColumn::Workload),
+        ("faults", SortColumn::Faults),
+        ("operations", SortColumn::Operations),
+        ("seed", SortColumn::Seed),
     ];
 
-    fn named(name: &str) -> Option<Sort> {
-        Sort::ALL.iter().find(|(other, _)| *other == name).map(|(_, sort)| *sort)
+    fn from_name(name: &str) -> Option<SortColumn> {
+        SortColumn::ALL.iter().find(|(other, _)| *other == name).map(|(_, sort)| *sort)
     }
 
     fn name(self) -> &'static str {
-        Sort::ALL.iter().find(|(_, sort)| *sort == self).map_or("run", |(name, _)| name)
+        SortColumn::ALL.iter().find(|(_, sort)| *sort == self).map_or("run", |(name, _)| name)
     }
 }
 
 /// The parsed query string of the run list. Unknown parameters are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Query {
+pub(super) struct ListQuery {
     /// Search terms, all of which must appear in a row.
     pub(super) search: String,
     pub(super) verdict: Option<Verdict>,
@@ -60,21 +60,21 @@ pub(super) struct Query {
     pub(super) group: String,
     /// The kind of result to show, such as `run` or `comparison`; empty for all.
     pub(super) kind: String,
-    pub(super) sort: Sort,
+    pub(super) sort: SortColumn,
     pub(super) page: usize,
 }
 
-impl Query {
-    pub(super) fn read(text: &str) -> Query {
-        let mut query = Query::default();
+impl ListQuery {
+    pub(super) fn parse(text: &str) -> ListQuery {
+        let mut query = ListQuery::default();
         for (name, value) in text.split('&').filter_map(|field| field.split_once('=')) {
-            let value = decoded(value);
+            let value = url_decode(value);
             match name {
                 "q" => query.search = value,
-                "verdict" => query.verdict = verdict(&value),
+                "verdict" => query.verdict = parse_verdict(&value),
                 "group" => query.group = value,
                 "kind" => query.kind = value,
-                "sort" => query.sort = Sort::named(&value).unwrap_or_default(),
+                "sort" => query.sort = SortColumn::from_name(&value).unwrap_or_default(),
                 "page" => query.page = value.parse().unwrap_or(0),
                 _ => {}
             }
@@ -83,18 +83,18 @@ impl Query {
     }
 
     /// Returns the URL of the run list with this query.
-    pub(super) fn address(&self) -> String {
-        let mut address = format!("/?q={}", encoded(&self.search));
+    pub(super) fn url(&self) -> String {
+        let mut address = format!("/?q={}", url_encode(&self.search));
         if let Some(verdict) = self.verdict {
-            address += &format!("&verdict={}", encoded(verdict.word()));
+            address += &format!("&verdict={}", url_encode(verdict.label()));
         }
         if !self.group.is_empty() {
-            address += &format!("&group={}", encoded(&self.group));
+            address += &format!("&group={}", url_encode(&self.group));
         }
         if !self.kind.is_empty() {
-            address += &format!("&kind={}", encoded(&self.kind));
+            address += &format!("&kind={}", url_encode(&self.kind));
         }
-        if self.sort != Sort::default() {
+        if self.sort != SortColumn::default() {
             address += &format!("&sort={}", self.sort.name());
         }
         if self.page > 0 {
@@ -104,39 +104,39 @@ impl Query {
     }
 
     /// Returns the matching entries in the requested order. `entries` must be sorted newest first.
-    pub(super) fn choose<'a>(&self, entries: &'a [Entry]) -> Vec<&'a Entry> {
-        let words: Vec<String> = self.search.split_whitespace().map(str::to_lowercase).collect();
-        let matches = |entry: &&Entry| {
+    pub(super) fn select<'a>(&self, entries: &'a [RunIndexEntry]) -> Vec<&'a RunIndexEntry> {
+        let terms: Vec<String> = self.search.split_whitespace().map(str::to_lowercase).collect();
+        let matches = |entry: &&RunIndexEntry| {
             let card = &entry.card;
             (self.kind.is_empty() || entry.kind() == self.kind)
                 && self.verdict.is_none_or(|verdict| card.verdict == Some(verdict))
                 && (self.group.is_empty() || card.group.as_ref() == Some(&self.group))
-                && (words.is_empty() || {
-                    let text = text(card);
-                    words.iter().all(|word| text.contains(word))
+                && (terms.is_empty() || {
+                    let text = search_text(card);
+                    terms.iter().all(|term| text.contains(term))
                 })
         };
-        let mut chosen: Vec<&Entry> = entries.iter().filter(matches).collect();
-        chosen.light_sort_by(|one, other| {
+        let mut selected: Vec<&RunIndexEntry> = entries.iter().filter(matches).collect();
+        selected.light_sort_by(|one, other| {
             let (one, other) = (&one.card, &other.card);
             match self.sort {
-                Sort::Newest => Ordering::Equal,
-                Sort::Verdict => other.verdict.cmp(&one.verdict),
-                Sort::Sentence => one.sentence.cmp(&other.sentence),
-                Sort::System => one.system.cmp(&other.system),
-                Sort::Workload => one.workload.cmp(&other.workload),
-                Sort::Faults => one.faults.cmp(&other.faults),
-                Sort::Operations => other.operations.cmp(&one.operations),
-                Sort::Seed => one.seed.cmp(&other.seed),
+                SortColumn::Newest => Ordering::Equal,
+                SortColumn::Verdict => other.verdict.cmp(&one.verdict),
+                SortColumn::Sentence => one.sentence.cmp(&other.sentence),
+                SortColumn::System => one.system.cmp(&other.system),
+                SortColumn::Workload => one.workload.cmp(&other.workload),
+                SortColumn::Faults => one.faults.cmp(&other.faults),
+                SortColumn::Operations => other.operations.cmp(&one.operations),
+                SortColumn::Seed => one.seed.cmp(&other.seed),
             }
         });
-        chosen
+        selected
     }
 }
 
 /// Returns the searchable text of a row, in lower case.
-fn text(card: &Card) -> String {
-    let verdict = card.verdict.map_or("", Verdict::word);
+fn search_text(card: &RunCard) -> String {
+    let verdict = card.verdict.map_or("", Verdict::label);
     let mut text = format!(
         "{} {verdict} {} {} {} seed{}",
         card.name, card.sentence, card.system, card.workload, card.seed
@@ -152,12 +152,12 @@ fn text(card: &Card) -> String {
 pub(super) const VERDICTS: [Verdict; 5] =
     [Verdict::Invalid, Verdict::Unknown, Verdict::Vacuous, Verdict::HarnessError, Verdict::Valid];
 
-fn verdict(word: &str) -> Option<Verdict> {
-    VERDICTS.into_iter().find(|verdict| verdict.word() == word)
+fn parse_verdict(word: &str) -> Option<Verdict> {
+    VERDICTS.into_iter().find(|verdict| verdict.label() == word)
 }
 
 /// Decodes URL form encoding: `a+b%2Fc` becomes `a b/c`. Invalid escapes are left unchanged.
-pub(super) fn decoded(text: &str) -> String {
+pub(super) fn url_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {
@@ -173,17 +173,17 @@ pub(super) fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-pub(super) fn encoded(text: &str) -> String {
-    let mut address = String::with_capacity(text.len());
+pub(super) fn url_encode(text: &str) -> String {
+    let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
-            b' ' => address.push('+'),
+            b' ' => encoded.push('+'),
             b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'-' | b'_' | b'.' => {
-                address.push(byte.into())
+                encoded.push(byte.into())
             }
             // Writing to a string cannot fail.
-            byte => drop(write!(address, "%{byte:02X}")),
+            byte => drop(write!(encoded, "%{byte:02X}")),
         }
     }
-    address
+    encoded
 }

@@ -9,50 +9,55 @@ use std::time::{Duration, SystemTime};
 
 use chrono::NaiveDateTime;
 use serde_json::Value;
-use squall_checker::history::mark::Header;
+use squall_checker::history::mark::HistoryHeader;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
-use super::jobs::{self, Job};
+use super::jobs::{self, JobKind};
 use crate::codec;
-use crate::report::Card;
-use crate::results::{LATEST, RunFolder};
+use crate::report::RunCard;
+use crate::results::{LATEST, RunDirectory};
 
 /// Maximum number of bytes read to find a history's header.
 const HEAD_BYTES: u64 = 8 << 10;
 
 /// A run counts as in progress if its history was modified within this time.
-const QUIET: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of threads that read uncached entries.
-const READERS: usize = 4;
+const N_READER_THREADS: usize = 4;
 
 /// Cached index of the runs and jobs in a results directory.
 #[derive(Debug)]
-pub(super) struct Runs {
-    folder: PathBuf,
-    known: Mutex<HashMap<String, Entry>>,
+pub(super) struct RunIndex {
+    dir: PathBuf,
+    cache: Mutex<HashMap<String, RunIndexEntry>>,
 }
 
 /// The run list's entry for one run or job directory.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct RunIndexEntry {
     /// Modification time of the result file, used to invalidate the cache.
-    pub(super) changed: SystemTime,
+    pub(super) modified_at: SystemTime,
     /// Start time parsed from the run's name, or else the modification time.
-    pub(super) at: SystemTime,
-    pub(super) card: Card,
+    pub(super) started_at: SystemTime,
+    pub(super) card: RunCard,
     /// The kind of job; `None` for a single run.
-    pub(super) job: Option<&'static Job>,
+    pub(super) job: Option<&'static JobKind>,
 }
 
-impl Entry {
-    pub(super) fn of_run(changed: SystemTime, name: &str, card: Card) -> Entry {
+impl RunIndexEntry {
+    pub(super) fn from_run(modified_at: SystemTime, name: &str, card: RunCard) -> RunIndexEntry {
         let begin = name.get(..16).unwrap_or_default();
         let begin = NaiveDateTime::parse_from_str(begin, "%Y%m%dT%H%M%SZ").ok();
-        let at = begin.map_or(changed, |begin| begin.and_utc().into());
+        let at = begin.map_or(modified_at, |begin| begin.and_utc().into());
         // Use the directory's name, which may have changed since the report was written.
-        Entry { changed, at, card: Card { name: name.to_owned(), ..card }, job: None }
+        RunIndexEntry {
+            modified_at,
+            started_at: at,
+            card: RunCard { name: name.to_owned(), ..card },
+            job: None,
+        }
     }
 
     /// Returns the identifier that the `?kind=` filter matches.
@@ -61,90 +66,93 @@ impl Entry {
     }
 }
 
-impl Runs {
-    pub(super) fn of(folder: &Path) -> Runs {
-        Runs { folder: folder.to_owned(), known: Mutex::default() }
+impl RunIndex {
+    pub(super) fn new(dir: &Path) -> RunIndex {
+        RunIndex { dir: dir.to_owned(), cache: Mutex::default() }
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Returns the run whose directory has exactly this name.
-    pub(super) fn find(&self, name: &str) -> Option<RunFolder> {
-        self.names().into_iter().find(|other| other == name).map(|name| self.at(&name))
+    pub(super) fn find(&self, name: &str) -> Option<RunDirectory> {
+        self.dir_names().into_iter().find(|other| other == name).map(|name| self.run_dir(&name))
     }
 
     /// Resolves a URL path to a subdirectory by matching each component against a directory
     /// listing. This prevents path traversal and never follows symbolic links.
-    pub(super) fn below(&self, path: &str) -> Option<PathBuf> {
-        let mut folder = self.folder.clone();
+    pub(super) fn resolve_subdir(&self, path: &str) -> Option<PathBuf> {
+        let mut dir = self.dir.clone();
         for name in path.split('/') {
             let is_hidden = name.starts_with('.') || name == LATEST;
-            let mut entries = fs::read_dir(&folder).ok()?.flatten();
-            let is_it = |entry: &DirEntry| entry.file_name().to_str() == Some(name);
-            let entry = entries.find(is_it).filter(|_| !is_hidden)?;
-            folder = entry.file_type().ok()?.is_dir().then(|| entry.path())?;
+            let mut entries = fs::read_dir(&dir).ok()?.flatten();
+            let has_name = |entry: &DirEntry| entry.file_name().to_str() == Some(name);
+            let entry = entries.find(has_name).filter(|_| !is_hidden)?;
+            dir = entry.file_type().ok()?.is_dir().then(|| entry.path())?;
         }
-        Some(folder)
+        Some(dir)
     }
 
-    fn at(&self, name: &str) -> RunFolder {
-        RunFolder::at(self.folder.join(name))
+    fn run_dir(&self, name: &str) -> RunDirectory {
+        RunDirectory::from_path(self.dir.join(name))
     }
 
-    fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
-        let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-        let names = folders.filter_map(|entry| entry.file_name().into_string().ok());
+    fn dir_names(&self) -> Vec<String> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+        let names = dirs.filter_map(|entry| entry.file_name().into_string().ok());
         names.filter(|name| name != LATEST && !name.starts_with('.')).collect()
     }
 
     /// Returns the entries of all runs and jobs, newest first, and refreshes the cache.
-    pub(super) fn entries(&self) -> Vec<Entry> {
-        let names = self.names();
+    pub(super) fn entries(&self) -> Vec<RunIndexEntry> {
+        let names = self.dir_names();
         // Poisoning is harmless: the cache is only ever replaced as a whole.
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let part = names.len().div_ceil(READERS).max(1);
-        let read = |names: &[String]| -> Vec<Entry> {
-            names.iter().filter_map(|name| self.entry(name, known.get(name))).collect()
+        let cached = self.cache.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let chunk = names.len().div_ceil(N_READER_THREADS).max(1);
+        let read = |names: &[String]| -> Vec<RunIndexEntry> {
+            names.iter().filter_map(|name| self.read_entry(name, cached.get(name))).collect()
         };
-        let mut read: Vec<Entry> = std::thread::scope(|scope| {
+        let mut read: Vec<RunIndexEntry> = std::thread::scope(|scope| {
             let parts: Vec<_> =
-                names.chunks(part).map(|names| scope.spawn(move || read(names))).collect();
-            parts.into_iter().flat_map(|part| part.join().unwrap_or_default()).collect()
+                names.chunks(chunk).map(|names| scope.spawn(move || read(names))).collect();
+            parts.into_iter().flat_map(|chunk| chunk.join().unwrap_or_default()).collect()
         });
         read.light_sort_by(|one, other| {
-            (other.at, &other.card.name).cmp(&(one.at, &one.card.name))
+            (other.started_at, &other.card.name).cmp(&(one.started_at, &one.card.name))
         });
-        let known = read.iter().map(|entry| (entry.card.name.clone(), entry.clone()));
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known.collect();
+        let cached = read.iter().map(|entry| (entry.card.name.clone(), entry.clone()));
+        *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = cached.collect();
         read
     }
 
-    fn entry(&self, name: &str, known: Option<&Entry>) -> Option<Entry> {
-        let folder = self.at(name);
+    fn read_entry(&self, name: &str, cached: Option<&RunIndexEntry>) -> Option<RunIndexEntry> {
+        let dir = self.run_dir(name);
         let changed = |path: &Path| fs::metadata(path).and_then(|found| found.modified()).ok();
-        let judged = [folder.report_data(), folder.verdict()];
-        let judged = judged.into_iter().find_map(|path| Some((changed(&path)?, path)));
-        let Some((at, path)) = judged else {
+        let reports = [dir.report_data(), dir.verdict()];
+        let reports = reports.into_iter().find_map(|path| Some((changed(&path)?, path)));
+        let Some((at, path)) = reports else {
             // The run was never checked: it is still in progress or was interrupted.
-            let Some(at) = changed(&folder.history()).or_else(|| changed(&folder.plan())) else {
-                return jobs::entry(folder.root(), name, known);
+            let Some(at) = changed(&dir.history()).or_else(|| changed(&dir.plan())) else {
+                return jobs::read_job_entry(dir.root(), name, cached);
             };
-            let card = of_header(&folder).unwrap_or_else(empty);
-            return Some(Entry::of_run(at, name, card));
+            let card = card_from_header(&dir).unwrap_or_else(empty_card);
+            return Some(RunIndexEntry::from_run(at, name, card));
         };
-        if let Some(known) = known.filter(|it| it.changed == at && it.card.verdict.is_some()) {
-            return Some(known.clone());
+        if let Some(cached) = cached.filter(|it| it.modified_at == at && it.card.verdict.is_some())
+        {
+            return Some(cached.clone());
         }
-        let card = Card::first_in(&path).or_else(|| of_verdict(&folder)).unwrap_or_else(empty);
-        Some(Entry::of_run(at, name, card))
+        let card = RunCard::from_report_file(&path)
+            .or_else(|| card_from_verdict_file(&dir))
+            .unwrap_or_else(empty_card);
+        Some(RunIndexEntry::from_run(at, name, card))
     }
 }
 
-pub(super) fn empty() -> Card {
-    Card {
+pub(super) fn empty_card() -> RunCard {
+    RunCard {
         name: String::new(),
         verdict: None,
         sentence: String::new(),
@@ -158,32 +166,32 @@ pub(super) fn empty() -> Card {
 }
 
 /// Builds the card of a run without a verdict from its history header.
-fn of_header(folder: &RunFolder) -> Option<Card> {
+fn card_from_header(dir: &RunDirectory) -> Option<RunCard> {
     let mut line = String::new();
-    let history = File::open(folder.history()).ok()?.take(HEAD_BYTES);
+    let history = File::open(dir.history()).ok()?.take(HEAD_BYTES);
     BufReader::new(history).read_line(&mut line).ok()?;
-    let Header { system, workload, seed, .. } = codec::from_json(&line).ok()?;
-    Some(Card { system, workload, seed, ..empty() })
+    let HistoryHeader { system, workload, seed, .. } = codec::from_json(&line).ok()?;
+    Some(RunCard { system, workload, seed, ..empty_card() })
 }
 
 /// Builds a card from `verdict.json`, for runs of older versions that have no `report.json`.
-fn of_verdict(folder: &RunFolder) -> Option<Card> {
-    let file = BufReader::new(File::open(folder.verdict()).ok()?);
+fn card_from_verdict_file(dir: &RunDirectory) -> Option<RunCard> {
+    let file = BufReader::new(File::open(dir.verdict()).ok()?);
     let verdict: Value = serde_json::from_reader(file).ok()?;
     let outcomes = verdict.pointer("/numbers/outcomes")?.as_object()?;
     let text = |path: &str| verdict.pointer(path).and_then(Value::as_str).unwrap_or_default();
-    Some(Card {
+    Some(RunCard {
         verdict: codec::from_value::<Verdict>(verdict.get("verdict")?).ok(),
         sentence: text("/findings/0/message").to_owned(),
         operations: outcomes.values().filter_map(Value::as_u64).sum(),
         seed: verdict.get("seed").and_then(Value::as_u64).unwrap_or(0),
-        ..empty()
+        ..empty_card()
     })
 }
 
 /// Returns whether a run has no verdict and its history is still being written.
-pub(super) fn goes_on(folder: &RunFolder) -> bool {
-    let changed = fs::metadata(folder.history()).and_then(|found| found.modified());
-    let quiet = changed.ok().and_then(|changed| changed.elapsed().ok());
-    !folder.verdict().exists() && quiet.is_some_and(|quiet| quiet < QUIET)
+pub(super) fn is_in_progress(dir: &RunDirectory) -> bool {
+    let changed = fs::metadata(dir.history()).and_then(|found| found.modified());
+    let idle = changed.ok().and_then(|changed| changed.elapsed().ok());
+    !dir.verdict().exists() && idle.is_some_and(|idle| idle < IDLE_TIMEOUT)
 }

@@ -8,14 +8,14 @@ use hyper::body::Bytes;
 use hyper::{Request, StatusCode};
 use squall_checker::verdict::Verdict;
 
-use super::answer::Site;
-use super::query::{Query, Sort};
-use super::runs::Entry;
-use crate::report::Card;
-use crate::results::RunFolder;
+use super::query::{ListQuery, SortColumn};
+use super::routes::ResultsSite;
+use super::runs::RunIndexEntry;
+use crate::report::RunCard;
+use crate::results::RunDirectory;
 
-fn card(name: &str, verdict: Verdict, operations: u64) -> Card {
-    Card {
+fn sample_card(name: &str, verdict: Verdict, operations: u64) -> RunCard {
+    RunCard {
         name: name.into(),
         verdict: Some(verdict),
         sentence: format!("why {name}"),
@@ -29,78 +29,82 @@ fn card(name: &str, verdict: Verdict, operations: u64) -> Card {
 }
 
 /// Creates a results directory with a minimal run directory for each card.
-fn folder(cards: &[Card]) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+fn results_dir(cards: &[RunCard]) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
     for card in cards {
-        let run = RunFolder::create_exactly(&folder.path().join(&card.name)).unwrap();
+        let run = RunDirectory::create_exactly(&dir.path().join(&card.name)).unwrap();
         let (card_json, more) = (serde_json::to_string(card).unwrap(), "x".repeat(9_000));
         let json = format!("{{\"squall_report\": 1, \"run\": {card_json}, \"more\": \"{more}\"}}");
         std::fs::write(run.report_data(), json).unwrap();
         std::fs::write(run.report_page(), format!("<p>{}</p>", card.name)).unwrap();
         std::fs::write(run.root().join("secret"), "secret").unwrap();
     }
-    std::fs::write(folder.path().join("outside.json"), "secret").unwrap();
-    folder
+    std::fs::write(dir.path().join("outside.json"), "secret").unwrap();
+    dir
 }
 
-fn ask(folder: &Path, method: &str, host: &str, address: &str) -> (StatusCode, Vec<u8>) {
+fn send_request(dir: &Path, method: &str, host: &str, uri: &str) -> (StatusCode, Vec<u8>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().build().unwrap();
-    let site = Site::of(
-        folder,
+    let site = ResultsSite::new(
+        dir,
         |_| Ok(Some("<main>nights</main>".into())),
         "127.0.0.1:7070".parse().unwrap(),
     );
-    let request = Request::builder().method(method).uri(address).header("host", host);
+    let request = Request::builder().method(method).uri(uri).header("host", host);
     let request = request.body(Empty::<Bytes>::new()).unwrap();
     runtime.block_on(async {
-        let response = site.answer(&request).await;
+        let response = site.response(&request).await;
         let status = response.status();
         (status, response.into_body().collect().await.unwrap().to_bytes().to_vec())
     })
 }
 
-fn get(folder: &Path, address: &str) -> (StatusCode, String) {
-    let (status, body) = ask(folder, "GET", "127.0.0.1:7070", address);
+fn get(dir: &Path, uri: &str) -> (StatusCode, String) {
+    let (status, body) = send_request(dir, "GET", "127.0.0.1:7070", uri);
     (status, String::from_utf8_lossy(&body).into_owned())
 }
 
 #[test]
-fn runs_are_searched_filtered_and_sorted_by_the_address() {
+fn runs_are_searched_filtered_and_sorted_by_the_query_string() {
     let runs = [
-        card("3-valid", Verdict::Valid, 6),
-        card("2-bad", Verdict::Invalid, 7),
-        card("1-valid", Verdict::Valid, 5),
+        sample_card("3-valid", Verdict::Valid, 6),
+        sample_card("2-bad", Verdict::Invalid, 7),
+        sample_card("1-valid", Verdict::Valid, 5),
     ];
-    let runs = runs.map(|card| Entry::of_run(SystemTime::UNIX_EPOCH, &card.name.clone(), card));
+    let runs =
+        runs.map(|card| RunIndexEntry::from_run(SystemTime::UNIX_EPOCH, &card.name.clone(), card));
     let names = |query: &str| -> Vec<String> {
-        Query::read(query).choose(&runs).into_iter().map(|it| it.card.name.clone()).collect()
+        ListQuery::parse(query).select(&runs).into_iter().map(|it| it.card.name.clone()).collect()
     };
     assert_eq!(names(""), ["3-valid", "2-bad", "1-valid"]);
     assert_eq!(names("verdict=invalid"), ["2-bad"]);
     assert_eq!(names("q=RAFT+why%203-&sort=seed&odd=1"), ["3-valid"]);
     assert_eq!(names("sort=operations"), ["2-bad", "3-valid", "1-valid"]);
     assert_eq!(names("group=raft%3A+linearizability%3A+key+%E2%80%A6+is"), ["2-bad"]);
-    let query = Query {
+    let query = ListQuery {
         search: "a b/&=%é".into(),
         group: "x: y".into(),
         kind: "release check".into(),
-        sort: Sort::Seed,
+        sort: SortColumn::Seed,
         page: 3,
         verdict: None,
     };
-    assert_eq!(Query::read(query.address().split_once('?').unwrap().1), query);
+    assert_eq!(ListQuery::parse(query.url().split_once('?').unwrap().1), query);
 }
 
 #[test]
-fn a_list_has_its_twin_and_each_run_its_page() {
-    let folder = folder(&[card("2-bad", Verdict::Invalid, 7), card("3-valid", Verdict::Valid, 6)]);
-    let (status, html) = get(folder.path(), "/?verdict=invalid");
+fn the_list_is_served_as_html_and_json_and_each_run_has_a_page() {
+    let dir = results_dir(&[
+        sample_card("2-bad", Verdict::Invalid, 7),
+        sample_card("3-valid", Verdict::Valid, 6),
+    ]);
+    let (status, html) = get(dir.path(), "/?verdict=invalid");
     assert!(status == 200 && html.contains("/2-bad/") && !html.contains("/3-valid/"), "{html}");
-    let (_, json) = get(folder.path(), "/runs.json?q=valid");
+    let (_, json) = get(dir.path(), "/runs.json?q=valid");
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((&json["found"], &json["runs"][0]["name"]), (&2.into(), &"3-valid".into()));
-    assert_eq!(get(folder.path(), "/2-bad/"), (StatusCode::OK, "<p>2-bad</p>".into()));
-    let (status, archive) = ask(folder.path(), "GET", "localhost", "/2-bad.tar.gz");
+    assert_eq!(get(dir.path(), "/2-bad/"), (StatusCode::OK, "<p>2-bad</p>".into()));
+    let (status, archive) = send_request(dir.path(), "GET", "localhost", "/2-bad.tar.gz");
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(archive.as_slice()));
     let names = archive.entries().unwrap().map(|entry| entry.unwrap().path().unwrap().into_owned());
     let names: Vec<String> = names.map(|name| name.display().to_string()).collect();
@@ -109,24 +113,24 @@ fn a_list_has_its_twin_and_each_run_its_page() {
 }
 
 #[test]
-fn a_page_leads_to_the_list_and_to_what_nodes_have_logged() {
-    let folder = folder(&[card("run", Verdict::Valid, 1)]);
-    let run = RunFolder::at(folder.path().join("run"));
+fn a_run_page_links_to_the_list_and_node_logs_are_served() {
+    let dir = results_dir(&[sample_card("run", Verdict::Valid, 1)]);
+    let run = RunDirectory::from_path(dir.path().join("run"));
     std::fs::write(run.report_page(), "<p><b>squall</b></p>").unwrap();
     std::fs::create_dir_all(run.node("n1").log().parent().unwrap()).unwrap();
     std::fs::write(run.node("n1").log(), "elected").unwrap();
-    assert_eq!(get(folder.path(), "/run/").1, "<p><a href=\"/\">all runs</a></p>");
-    assert_eq!(get(folder.path(), "/run/nodes/n1/log.txt").1, "elected");
+    assert_eq!(get(dir.path(), "/run/").1, "<p><a href=\"/\">all runs</a></p>");
+    assert_eq!(get(dir.path(), "/run/nodes/n1/log.txt").1, "elected");
     for other in ["/run/nodes/n2/log.txt", "/run/nodes/../log.txt", "/run/nodes//log.txt"] {
-        assert_eq!(get(folder.path(), other).0, StatusCode::NOT_FOUND);
+        assert_eq!(get(dir.path(), other).0, StatusCode::NOT_FOUND);
     }
 }
 
 #[test]
-fn nights_comparisons_and_checks_are_listed_and_lead_back() {
-    let folder = folder(&[card("run", Verdict::Valid, 1)]);
+fn campaigns_comparisons_and_gates_are_listed_and_link_back() {
+    let dir = results_dir(&[sample_card("run", Verdict::Valid, 1)]);
     let write = |path: &str, text: &str| {
-        let path = folder.path().join(path);
+        let path = dir.path().join(path);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     };
@@ -141,7 +145,7 @@ fn nights_comparisons_and_checks_are_listed_and_lead_back() {
     write("gate-4/gate.json", r#"[{"outcome": "passed"}, {"outcome": "unknown"}]"#);
     write("gate-4/gate.txt", "It is not known\n\npassed  x");
     write("other/file.txt", "nothing of ours");
-    let (_, html) = get(folder.path(), "/");
+    let (_, html) = get(dir.path(), "/");
     for part in [
         "1 different failure in 9 runs",
         "✕ invalid",
@@ -153,19 +157,19 @@ fn nights_comparisons_and_checks_are_listed_and_lead_back() {
     ] {
         assert!(html.contains(part), "`{part}` is missing: {html}");
     }
-    let (_, nights) = get(folder.path(), "/?kind=night");
-    assert!(nights.contains("/fuzz-7/") && !nights.contains("/gate-4/"));
+    let (_, campaigns) = get(dir.path(), "/?kind=night");
+    assert!(campaigns.contains("/fuzz-7/") && !campaigns.contains("/gate-4/"));
     for page in ["/fuzz-7/", "/compare-3/", "/nights.html"] {
-        let (status, page) = get(folder.path(), page);
+        let (status, page) = get(dir.path(), page);
         assert!(status == 200 && page.contains("<a href=\"/\">all runs</a>"), "{page}");
     }
-    let (_, run) = get(folder.path(), "/fuzz-7/failures/search-0-0/run%201/report.html");
+    let (_, run) = get(dir.path(), "/fuzz-7/failures/search-0-0/run%201/report.html");
     assert!(run.contains("href=\"/fuzz-7/\"") && run.contains("a run"), "{run}");
 }
 
 #[test]
-fn no_file_is_named_by_the_address() {
-    let folder = folder(&[card("run", Verdict::Valid, 1)]);
+fn a_request_path_cannot_reach_arbitrary_files() {
+    let dir = results_dir(&[sample_card("run", Verdict::Valid, 1)]);
     for address in [
         "/run/secret",
         "/run/../outside.json",
@@ -176,16 +180,16 @@ fn no_file_is_named_by_the_address() {
         "/run//report.json",
         "/./",
     ] {
-        let (status, body) = get(folder.path(), address);
+        let (status, body) = get(dir.path(), address);
         assert_eq!(status, StatusCode::NOT_FOUND, "{address}: {body}");
         assert!(!body.contains("secret"), "{address}");
     }
 }
 
 #[test]
-fn only_reading_is_allowed_and_only_under_our_name() {
-    let folder = folder(&[]);
-    let status = |method: &str, host: &str| ask(folder.path(), method, host, "/").0;
+fn posts_and_unknown_host_headers_are_rejected() {
+    let dir = results_dir(&[]);
+    let status = |method: &str, host: &str| send_request(dir.path(), method, host, "/").0;
     assert_eq!(status("POST", "localhost"), StatusCode::METHOD_NOT_ALLOWED);
     assert_eq!(status("GET", "somewhere.example"), StatusCode::MISDIRECTED_REQUEST);
     assert_eq!(status("GET", "localhost:7070"), StatusCode::OK);

@@ -1,62 +1,66 @@
 //! Draws a laid-out space-time diagram as SVG.
 
 use maud::{Markup, html};
-use squall_checker::judge::RuleFinding;
-use squall_checker::seconds::with_digits;
+use squall_checker::check::RuleFinding;
+use squall_checker::seconds::seconds_with_digits;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::trace::neighbourhood::NeighbourEvent;
 
-use super::arrange::{Arranged, Arrow, Fate, LANE_PX, Point, TOP_PX, lane_name, lane_y};
-use super::labels::{is_end, labels};
-use crate::report::svg::{CHAR_PX, Drawing, SMALL_PX, circle, line, n, path, rect, text};
-use crate::report::witness::words::{columns, duration, long};
-use crate::report::words::shortened;
+use super::labels::{is_send_or_receive, place_labels};
+use super::layout::{
+    LANE_PX, MessageArrow, MessageDelivery, PixelPoint, SpacetimeLayout, TOP_PX, lane_name, lane_y,
+};
+use crate::report::formatting::truncate_chars;
+use crate::report::svg::{
+    CHAR_PX, SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, text,
+};
+use crate::report::witness::short_text::{format_duration, truncate_long, width_in_columns};
 
 /// Heights below the last lane of the time axis and of the labels for omitted time.
 const FOOT_PX: (f64, f64) = (30.0, 16.0);
 /// Half the height of an event's diamond: normal, and for an event that violates the rule.
 const MARK_PX: (f64, f64) = (4.5, 7.5);
 /// Gap between an arrowhead and its event, so that both are visible.
-const STOP_PX: f64 = 4.0;
+const ARROW_GAP_PX: f64 = 4.0;
 
-pub(super) fn drawing(arranged: &Arranged<'_>, finding: &RuleFinding) -> Drawing {
-    let foot = if arranged.pauses.is_empty() { FOOT_PX.0 } else { FOOT_PX.0 + FOOT_PX.1 };
+pub(super) fn draw_diagram(layout: &SpacetimeLayout<'_>, finding: &RuleFinding) -> SvgDrawing {
+    let foot = if layout.pauses.is_empty() { FOOT_PX.0 } else { FOOT_PX.0 + FOOT_PX.1 };
     let marks = html! {
-        (head(arranged, finding))
-        (zone(arranged))
-        (lanes(arranged))
-        (pauses(arranged))
-        @for arrow in &arranged.arrows { (message(arranged, arrow)) }
-        @for place in 0..arranged.points.len() { (event(arranged, place)) }
-        (names(arranged))
-        (axis(arranged))
+        (draw_heading(layout, finding))
+        (draw_violation_range(layout))
+        (draw_lanes(layout))
+        (draw_pauses(layout))
+        @for arrow in &layout.arrows { (draw_message(layout, arrow)) }
+        @for index in 0..layout.points.len() { (draw_event(layout, index)) }
+        (draw_labels(layout))
+        (draw_time_axis(layout))
     };
-    Drawing {
-        width: arranged.width,
-        height: arranged.bottom + foot,
-        name: long(&format!("{}: {}", finding.rule, finding.message)),
-        marks,
+    SvgDrawing {
+        width: layout.width,
+        height: layout.bottom + foot,
+        name: truncate_long(&format!("{}: {}", finding.rule, finding.message)),
+        elements: marks,
     }
 }
 
 /// Draws the heading: the violation and the statement of the rule.
-fn head(arranged: &Arranged<'_>, finding: &RuleFinding) -> Markup {
+fn draw_heading(layout: &SpacetimeLayout<'_>, finding: &RuleFinding) -> Markup {
     let fit =
-        |text: &str, char_px: f64| shortened(text, ((arranged.width - 24.0) / char_px) as usize);
-    let broken = fit(&format!("✕ {}: {}", finding.rule, finding.message), CHAR_PX);
+        |text: &str, char_px: f64| truncate_chars(text, ((layout.width - 24.0) / char_px) as usize);
+    let violation = fit(&format!("✕ {}: {}", finding.rule, finding.message), CHAR_PX);
     html! {
-        (text(12.0, 20.0, "start", "wrong", &broken))
+        (text(12.0, 20.0, "start", "wrong", &violation))
         @if let Some(rule) = finding.evidence.first() {
-            (text(12.0, 38.0, "start", "small", &fit(rule, SMALL_PX)))
+            (text(12.0, 38.0, "start", "small", &fit(rule, SMALL_CHAR_PX)))
         }
     }
 }
 
-fn lanes(arranged: &Arranged<'_>) -> Markup {
-    let (left, right) = arranged.span;
+fn draw_lanes(layout: &SpacetimeLayout<'_>) -> Markup {
+    let (left, right) = layout.span;
     html! {
-        @for (place, lane) in arranged.around.lanes.iter().enumerate() {
-            @let y = lane_y(place);
+        @for (index, lane) in layout.neighbourhood.lanes.iter().enumerate() {
+            @let y = lane_y(index);
             g {
                 (line(left - 18.0, y, right + 14.0, y, "axis"))
                 (text(left - 26.0, y + 4.0, "end", "strong", &lane_name(lane)))
@@ -66,54 +70,58 @@ fn lanes(arranged: &Arranged<'_>) -> Markup {
 }
 
 /// Shades the range from the first to the last event that violates the rule.
-fn zone(arranged: &Arranged<'_>) -> Markup {
-    let Some((x0, x1)) = arranged.zone() else { return html! {} };
-    let edge = |x: f64| line(x, TOP_PX, x, arranged.bottom, "edge");
+fn draw_violation_range(layout: &SpacetimeLayout<'_>) -> Markup {
+    let Some((x0, x1)) = layout.violation_range() else { return html! {} };
+    let edge = |x: f64| line(x, TOP_PX, x, layout.bottom, "edge");
     html! {
-        (rect(x0, TOP_PX, x1 - x0, arranged.bottom - TOP_PX, "zone"))
+        (rect(x0, TOP_PX, x1 - x0, layout.bottom - TOP_PX, "zone"))
         (edge(x0))
         @if x1 > x0 { (edge(x1)) }
     }
 }
 
 /// Draws a break in all lanes wherever more than a second passed.
-fn pauses(arranged: &Arranged<'_>) -> Markup {
+fn draw_pauses(layout: &SpacetimeLayout<'_>) -> Markup {
     let gap = |x: f64, y: f64| {
         html! {
             (rect(x - 3.0, y - 3.0, 6.0, 6.0, "gap"))
             @for dx in [-3.0, 3.0] { (line(x + dx - 2.0, y + 5.0, x + dx + 2.0, y - 5.0, "axis")) }
         }
     };
-    let n_lanes = arranged.around.lanes.len();
+    let n_lanes = layout.neighbourhood.lanes.len();
     html! {
-        @for (x, _) in &arranged.pauses {
+        @for (x, _) in &layout.pauses {
             g { @for lane in 0..n_lanes { (gap(*x, lane_y(lane))) } }
         }
     }
 }
 
-fn message(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> Markup {
-    let class = match (arrow.fate, arrow.breaks || arrow.falls) {
-        (Fate::Lost, _) => "lost",
+fn draw_message(layout: &SpacetimeLayout<'_>, arrow: &MessageArrow<'_>) -> Markup {
+    let class = match (arrow.delivery, arrow.is_violating || arrow.is_backwards) {
+        (MessageDelivery::Lost, _) => "lost",
         (_, true) => "mark",
         (_, false) => "sent",
     };
     let (x0, y0) = arrow.from;
-    let tip = match arrow.fate {
-        Fate::Lost => arrow.to,
-        Fate::Received | Fate::Earlier | Fate::Unseen => before(arrow.from, arrow.to),
-    };
-    let end = match arrow.fate {
-        Fate::Lost => {
-            path(&format!("M{} {}l8 8m0 -8l-8 8", n(tip.0 - 4.0), n(tip.1 - 4.0)), "loss")
+    let tip = match arrow.delivery {
+        MessageDelivery::Lost => arrow.to,
+        MessageDelivery::Received | MessageDelivery::SentEarlier | MessageDelivery::Unknown => {
+            arrow_tip_position(arrow.from, arrow.to)
         }
-        Fate::Unseen => circle(arrow.to.0, arrow.to.1, 2.5, "origin"),
-        Fate::Received => tip_of(arrow, tip),
-        Fate::Earlier => html! { (tip_of(arrow, tip)) (circle(x0, y0, 2.5, "origin")) },
+    };
+    let end = match arrow.delivery {
+        MessageDelivery::Lost => {
+            path(&format!("M{} {}l8 8m0 -8l-8 8", coord(tip.0 - 4.0), coord(tip.1 - 4.0)), "loss")
+        }
+        MessageDelivery::Unknown => circle(arrow.to.0, arrow.to.1, 2.5, "origin"),
+        MessageDelivery::Received => draw_arrowhead(arrow, tip),
+        MessageDelivery::SentEarlier => {
+            html! { (draw_arrowhead(arrow, tip)) (circle(x0, y0, 2.5, "origin")) }
+        }
     };
     html! {
         g.message {
-            title { (message_title(arranged, arrow)) }
+            title { (message_tooltip(layout, arrow)) }
             (line(x0, y0, tip.0, tip.1, class))
             (end)
         }
@@ -121,42 +129,44 @@ fn message(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> Markup {
 }
 
 /// Draws a triangular arrowhead with its tip at `(x, y)`.
-fn tip_of(arrow: &Arrow<'_>, (x, y): Point) -> Markup {
+fn draw_arrowhead(arrow: &MessageArrow<'_>, (x, y): PixelPoint) -> Markup {
     let ((x0, y0), (x1, y1)) = (arrow.from, arrow.to);
-    let way = (x1 - x0).hypot(y1 - y0).max(1.0);
-    let (dx, dy) = ((x1 - x0) / way, (y1 - y0) / way);
+    let length = (x1 - x0).hypot(y1 - y0).max(1.0);
+    let (dx, dy) = ((x1 - x0) / length, (y1 - y0) / length);
     let side = |turn: f64| {
         let (x, y) = (x - 8.0 * dx - turn * 3.2 * dy, y - 8.0 * dy + turn * 3.2 * dx);
-        format!("{},{}", n(x), n(y))
+        format!("{},{}", coord(x), coord(y))
     };
-    let points = format!("{},{} {} {}", n(x), n(y), side(1.0), side(-1.0));
-    let class = if arrow.breaks || arrow.falls { "tip-wrong" } else { "tip" };
+    let points = format!("{},{} {} {}", coord(x), coord(y), side(1.0), side(-1.0));
+    let class = if arrow.is_violating || arrow.is_backwards { "tip-wrong" } else { "tip" };
     html! { polygon points=(points) class=(class) {} }
 }
 
-fn before((x0, y0): Point, (x1, y1): Point) -> Point {
-    let way = (x1 - x0).hypot(y1 - y0).max(1.0);
-    (x1 - (x1 - x0) / way * STOP_PX, y1 - (y1 - y0) / way * STOP_PX)
+fn arrow_tip_position((x0, y0): PixelPoint, (x1, y1): PixelPoint) -> PixelPoint {
+    let length = (x1 - x0).hypot(y1 - y0).max(1.0);
+    (x1 - (x1 - x0) / length * ARROW_GAP_PX, y1 - (y1 - y0) / length * ARROW_GAP_PX)
 }
 
-fn message_title(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> String {
-    let around = arranged.around;
+fn message_tooltip(layout: &SpacetimeLayout<'_>, arrow: &MessageArrow<'_>) -> String {
+    let neighbourhood = layout.neighbourhood;
     let node = |lane: Option<usize>| {
-        lane.and_then(|lane| around.lanes.get(lane))
+        lane.and_then(|lane| neighbourhood.lanes.get(lane))
             .map_or_else(|| "a member outside this run".to_owned(), lane_name)
     };
     let message = arrow.message;
-    let fate = match (arrow.fate, arrow.falls) {
-        (Fate::Received, true) => ", received before it was sent: one of the traces is corrupt",
-        (Fate::Received, false) => "",
-        (Fate::Lost, _) => ", not received within the diagram: lost or still in transit",
-        (Fate::Unseen, _) => {
+    let delivery = match (arrow.delivery, arrow.is_backwards) {
+        (MessageDelivery::Received, true) => {
+            ", received before it was sent: one of the traces is corrupt"
+        }
+        (MessageDelivery::Received, false) => "",
+        (MessageDelivery::Lost, _) => ", not received within the diagram: lost or still in transit",
+        (MessageDelivery::Unknown, _) => {
             ", delivery unknown: sent before the receiver's first event in the diagram"
         }
-        (Fate::Earlier, _) => ", sent before the diagram starts",
+        (MessageDelivery::SentEarlier, _) => ", sent before the diagram starts",
     };
     format!(
-        "{} from {} to {}, term {}{fate}",
+        "{} from {} to {}, term {}{delivery}",
         message.kind,
         node(message.from),
         node(message.to),
@@ -164,64 +174,70 @@ fn message_title(arranged: &Arranged<'_>, arrow: &Arrow<'_>) -> String {
     )
 }
 
-fn event(arranged: &Arranged<'_>, place: usize) -> Markup {
-    let event = &arranged.around.events[place];
-    let (x, y) = arranged.points[place];
-    let mark = if is_end(&event.kind) && !event.breaks {
+fn draw_event(layout: &SpacetimeLayout<'_>, index: usize) -> Markup {
+    let event = &layout.neighbourhood.events[index];
+    let (x, y) = layout.points[index];
+    let mark = if is_send_or_receive(&event.kind) && !event.breaks {
         circle(x, y, 2.8, "end")
     } else {
         let (size, class) = if event.breaks { (MARK_PX.1, "bad") } else { (MARK_PX.0, "step") };
-        let half = n(size);
+        let half = coord(size);
         path(
-            &format!("M{} {}l{half} {half}l-{half} {half}l-{half} -{half}z", n(x), n(y - size)),
+            &format!(
+                "M{} {}l{half} {half}l-{half} {half}l-{half} -{half}z",
+                coord(x),
+                coord(y - size)
+            ),
             class,
         )
     };
-    html! { g { title { (event_title(arranged, event)) } (mark) } }
+    html! { g { title { (event_tooltip(layout, event)) } (mark) } }
 }
 
-fn event_title(arranged: &Arranged<'_>, event: &NeighbourEvent) -> String {
-    let node = arranged.around.lanes.get(event.lane).map_or_else(String::new, lane_name);
+fn event_tooltip(layout: &SpacetimeLayout<'_>, event: &NeighbourEvent) -> String {
+    let node = layout.neighbourhood.lanes.get(event.lane).map_or_else(String::new, lane_name);
     format!(
         "{}, {}; {node}, trace line {}, at {}, Lamport timestamp {}",
         event.label,
-        long(&event.text),
+        truncate_long(&event.text),
         event.line,
-        at(event.time_ns, 9),
+        format_signed_time(event.time_ns, 9),
         event.lamport
     )
 }
 
-fn names(arranged: &Arranged<'_>) -> Markup {
-    let zone = arranged.zone();
+fn draw_labels(layout: &SpacetimeLayout<'_>) -> Markup {
+    let zone = layout.violation_range();
     html! {
-        @for label in labels(arranged) {
-            @let [x, y, width, height] = label.plate();
+        @for label in place_labels(layout) {
+            @let [x, y, width, height] = label.background_rect();
             @let is_within = zone.is_some_and(|(from, to)| x >= from && x + width <= to);
             (rect(x, y, width, height, if is_within { "plate" } else { "gap" }))
-            @let class = if label.breaks { "tiny wrong" } else { "small" };
-            (text(label.at.0, label.at.1, "start", class, &label.text))
+            @let class = if label.is_violating { "tiny wrong" } else { "small" };
+            (text(label.origin.0, label.origin.1, "start", class, &label.text))
         }
     }
 }
 
 /// Draws the time axis with as many timestamps as fit. Violating events have priority, then the two
 /// ends of the axis.
-fn axis(arranged: &Arranged<'_>) -> Markup {
-    let (left, right) = arranged.span;
-    let y = arranged.bottom + 4.0;
-    let mut moments: Vec<(f64, i64, bool)> = (arranged.around.events.iter().zip(&arranged.points))
-        .map(|(event, point)| (point.0, event.time_ns, event.breaks))
-        .collect();
+fn draw_time_axis(layout: &SpacetimeLayout<'_>) -> Markup {
+    let (left, right) = layout.span;
+    let y = layout.bottom + 4.0;
+    let mut moments: Vec<(f64, i64, bool)> =
+        (layout.neighbourhood.events.iter().zip(&layout.points))
+            .map(|(event, point)| (point.0, event.time_ns, event.breaks))
+            .collect();
     let ends = [left, right];
     moments.light_sort_by_key(|(x, time_ns, breaks)| (!breaks, !ends.contains(x), *time_ns));
     let mut taken: Vec<(f64, String)> = Vec::new();
     let place = |(x, time_ns, breaks): (f64, i64, bool)| {
-        let label = at(time_ns, 4);
-        let width = columns(&label) * SMALL_PX;
-        let is_free =
-            taken.iter().all(|(other, said)| (other - x).abs() >= width + 14.0 && *said != label);
-        let middle = x.clamp(width / 2.0 + 4.0, arranged.width - width / 2.0 - 4.0);
+        let label = format_signed_time(time_ns, 4);
+        let width = width_in_columns(&label) * SMALL_CHAR_PX;
+        let is_free = taken
+            .iter()
+            .all(|(other, other_label)| (other - x).abs() >= width + 14.0 && *other_label != label);
+        let middle = x.clamp(width / 2.0 + 4.0, layout.width - width / 2.0 - 4.0);
         let class = if breaks { "tiny wrong" } else { "small" };
         is_free.then(|| {
             let mark = html! {
@@ -233,21 +249,21 @@ fn axis(arranged: &Arranged<'_>) -> Markup {
         })
     };
     let mut end = f64::MIN;
-    let left_out = |&(x, time_ns): &(f64, u64)| {
+    let pause_label = |&(x, time_ns): &(f64, u64)| {
         let is_free = x - LANE_PX > end;
         end = if is_free { x + LANE_PX / 2.0 } else { end };
-        let label = format!("{} omitted", duration(time_ns));
+        let label = format!("{} omitted", format_duration(time_ns));
         is_free.then(|| text(x, y + 34.0, "middle", "small", &label))
     };
     html! {
         (line(left - 18.0, y, right + 14.0, y, "axis"))
         @for moment in moments.into_iter().filter_map(place) { (moment) }
-        @for label in arranged.pauses.iter().filter_map(left_out) { (label) }
+        @for label in layout.pauses.iter().filter_map(pause_label) { (label) }
     }
 }
 
 /// Formats a time relative to the start of the run; earlier times are negative.
-pub(super) fn at(time_ns: i64, digits: usize) -> String {
+pub(super) fn format_signed_time(time_ns: i64, digits: usize) -> String {
     let sign = if time_ns < 0 { "−" } else { "" };
-    format!("{sign}{}", with_digits(time_ns.unsigned_abs(), digits))
+    format!("{sign}{}", seconds_with_digits(time_ns.unsigned_abs(), digits))
 }

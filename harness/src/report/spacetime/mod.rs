@@ -6,35 +6,41 @@
 //! of the run. [`layout`] positions the elements, [`labels`] places their labels, [`draw`] produces
 //! the SVG, and [`page`] adds the explanation.
 
-mod arrange;
 mod draw;
 mod labels;
+mod layout;
 mod page;
 #[cfg(test)]
 mod tests;
 
 use maud::html;
-use squall_checker::history::mark::Header;
-use squall_checker::judge::RuleFinding;
+use squall_checker::check::RuleFinding;
+use squall_checker::history::mark::HistoryHeader;
 use squall_checker::verdict::Verdict;
 
-use self::arrange::Arranged;
-use super::page::{Exhibit, crumb};
-use crate::results::Picture;
+use self::layout::SpacetimeLayout;
+use super::page::{ViolationFigure, breadcrumb};
+use crate::results::DiagramFiles;
 
 /// Renders the diagram files for the most severe violation that has trace events. `findings` must
 /// be sorted most severe first.
-pub(super) fn picture(header: Option<&Header>, findings: &[RuleFinding]) -> Option<Picture> {
-    let run = header.map_or_else(|| html! {}, |header| crumb(header, &[]));
-    Some(exhibit(findings)?.picture(&run))
+pub(super) fn render_diagram_files(
+    header: Option<&HistoryHeader>,
+    findings: &[RuleFinding],
+) -> Option<DiagramFiles> {
+    let run_line = header.map_or_else(|| html! {}, |header| breadcrumb(header, &[]));
+    Some(violation_figure(findings)?.to_files(&run_line))
 }
 
 /// Builds the diagram and its explanation for the first violation that has trace events.
-pub(super) fn exhibit(findings: &[RuleFinding]) -> Option<Exhibit> {
-    let broken = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
-    broken.into_iter().find_map(|finding| {
-        let around = finding.neighbourhood.as_ref().filter(|around| !around.events.is_empty())?;
-        let arranged = Arranged::of(around);
-        Some(page::exhibit(finding, &arranged, draw::drawing(&arranged, finding)))
+pub(super) fn violation_figure(findings: &[RuleFinding]) -> Option<ViolationFigure> {
+    let violations = findings.iter().filter(|finding| finding.verdict == Verdict::Invalid);
+    violations.into_iter().find_map(|finding| {
+        let neighbourhood = finding
+            .neighbourhood
+            .as_ref()
+            .filter(|neighbourhood| !neighbourhood.events.is_empty())?;
+        let layout = SpacetimeLayout::new(neighbourhood);
+        Some(page::build_figure(finding, &layout, draw::draw_diagram(&layout, finding)))
     })
 }

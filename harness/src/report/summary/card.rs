@@ -14,9 +14,9 @@ use squall_checker::verdict::Verdict;
 use crate::codec;
 use crate::exit;
 use crate::report::Report;
-use crate::report::words::shortened;
-use crate::results::RunFolder;
-use crate::results::group::name;
+use crate::report::formatting::truncate_chars;
+use crate::results::RunDirectory;
+use crate::results::group::group_name;
 
 /// Maximum length of each text field, in characters.
 const CHARS_MAX: usize = 200;
@@ -26,7 +26,7 @@ const HEAD_BYTES: u64 = 8 << 10;
 
 /// A short summary of a run, for one row of a run list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Card {
+pub struct RunCard {
     /// The run's name; empty for a history from another tool.
     pub name: String,
     /// The verdict; `None` if the run is in progress or was never checked.
@@ -48,14 +48,14 @@ pub struct Card {
     pub group: Option<String>,
 }
 
-impl Card {
+impl RunCard {
     /// Reads the card from the `report.json` of a checked run.
-    pub(crate) fn in_folder(folder: &RunFolder) -> Option<Card> {
-        Card::first_in(&folder.report_data())
+    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<RunCard> {
+        RunCard::from_report_file(&run_dir.report_data())
     }
 
     /// Reads the card, which is the first nested JSON object, from the start of a `report.json`.
-    pub(in crate::report) fn first_in(path: &Path) -> Option<Card> {
+    pub(in crate::report) fn from_report_file(path: &Path) -> Option<RunCard> {
         let mut head = Vec::with_capacity(HEAD_BYTES as usize);
         File::open(path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
         let begin = head.iter().skip(1).position(|byte| *byte == b'{')? + 1;
@@ -63,27 +63,28 @@ impl Card {
         codec::from_value(&first).ok()
     }
 
-    pub(super) fn of(history: &History, report: &Report, sentence: &str) -> Card {
+    pub(super) fn from_report(history: &History, report: &Report, sentence: &str) -> RunCard {
         let header = history.header.as_ref();
-        let text = |text: &str| shortened(text, CHARS_MAX);
+        let text = |text: &str| truncate_chars(text, CHARS_MAX);
         let system = header.and_then(|header| header.system.split([',', ' ']).next());
-        let decisive = report.judgement.decisive();
-        let broken = decisive.filter(|_| report.exit_code() == exit::INVALID);
+        let decisive = report.judgement.decisive_finding();
+        let violation = decisive.filter(|_| report.exit_code() == exit::INVALID);
         // Most rows are valid runs, so use the finding's shorter message for them.
         let valid = decisive.filter(|found| found.verdict == Verdict::Valid);
         let sentence = valid.map_or(sentence, |found| found.message.as_str());
         let injected = report.numbers.faults.iter().filter(|fault| fault.skipped.is_none());
-        Card {
+        RunCard {
             name: header.map_or_else(String::new, |header| text(&header.run)),
             verdict: Some(report.judgement.verdict),
             sentence: text(sentence),
             system: header.map_or_else(String::new, |header| text(&header.system)),
             workload: header.map_or_else(String::new, |header| text(&header.workload)),
             faults: injected.take(100).map(|fault| text(&fault.kind)).collect(),
-            operations: report.numbers.outcomes.all(),
+            operations: report.numbers.outcomes.total(),
             seed: header.map_or(0, |header| header.seed),
-            group: broken
-                .map(|found| text(&name(system.unwrap_or_default(), &found.rule, &found.message))),
+            group: violation.map(|found| {
+                text(&group_name(system.unwrap_or_default(), &found.rule, &found.message))
+            }),
         }
     }
 }

@@ -2,16 +2,16 @@
 //! evidence for each.
 
 use serde::Serialize;
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::judge::timeline::Timeline;
 use squall_checker::verdict::Verdict;
 
 use crate::report::Report;
-use crate::report::words::{count, plural};
+use crate::report::formatting::{format_count, plural};
 
 /// One row of the report's table of rules.
 #[derive(Debug, Serialize)]
-pub(in crate::report) struct Rule {
+pub(in crate::report) struct RuleRow {
     pub(in crate::report) name: String,
     pub(in crate::report) verdict: Verdict,
     /// The rule's finding or, if it passed, how much it checked.
@@ -21,38 +21,41 @@ pub(in crate::report) struct Rule {
 }
 
 /// Returns a row for each finding, followed by rows for the implicit rules that passed.
-pub(super) fn of(history: &History, report: &Report, timeline: &Timeline) -> Vec<Rule> {
-    let found = report.judgement.findings.iter().map(|finding| Rule {
+pub(super) fn rule_rows(history: &History, report: &Report, timeline: &Timeline) -> Vec<RuleRow> {
+    let found = report.judgement.findings.iter().map(|finding| RuleRow {
         name: finding.rule.clone(),
         verdict: finding.verdict,
         message: finding.message.clone(),
         evidence: finding.evidence.clone(),
     });
-    let mut rules: Vec<Rule> = found.collect();
-    if !history.header.as_ref().is_some_and(|header| header.is_of_run()) {
+    let mut rules: Vec<RuleRow> = found.collect();
+    if !history.header.as_ref().is_some_and(|header| header.describes_run()) {
         return rules;
     }
     let expected = timeline.exits.iter().filter(|exit| exit.expected).count() as u64;
     let healed = timeline.injected().filter(|fault| fault.healed == Some(true)).count() as u64;
     let ready = timeline.readiness.iter().filter(|ready| ready.ok).count() as u64;
-    let holds = [
+    let passed = [
         ("crash", format!("no node crashed; injected faults caused {}", plural(expected, "exit"))),
         ("readiness", format!("nodes became ready in time ({})", plural(ready, "wait"))),
         ("heal", format!("{} verified as healed", plural(healed, "fault"))),
     ];
-    for (name, message) in holds {
+    for (name, message) in passed {
         if rules.iter().all(|rule| rule.name != name) {
             let (name, evidence) = (name.to_owned(), Vec::new());
-            rules.push(Rule { name, verdict: Verdict::Valid, message, evidence });
+            rules.push(RuleRow { name, verdict: Verdict::Valid, message, evidence });
         }
     }
     let is_traced = history.header.as_ref().is_some_and(|header| header.traces);
     if is_traced && rules.iter().all(|rule| !rule.name.starts_with("trace")) {
         let nodes = history.header.as_ref().map_or(0, |header| header.nodes.len());
-        rules.push(Rule {
+        rules.push(RuleRow {
             name: "traces".into(),
             verdict: Verdict::Valid,
-            message: format!("no violation in the event traces of {} nodes", count(nodes as u64)),
+            message: format!(
+                "no violation in the event traces of {} nodes",
+                format_count(nodes as u64)
+            ),
             evidence: Vec::new(),
         });
     }

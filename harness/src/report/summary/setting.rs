@@ -2,16 +2,16 @@
 
 use serde::Serialize;
 use squall_checker::history::History;
-use squall_checker::history::operation::Function;
+use squall_checker::history::operation::OpFunction;
 
 use crate::plan::Plan;
-use crate::report::witness::Clash;
+use crate::report::witness::ResolvedConflict;
 use crate::systems::SystemPlan;
-use crate::systems::raft::Reads;
+use crate::systems::raft::ReadModeOption;
 
 /// Explanation of an anomaly that the store's configuration permits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(in crate::report) struct Setting {
+pub(in crate::report) struct SettingAdvice {
     /// The setting that allows the anomaly and why, such as `R+W ≤ N (1+1 ≤ 3): …`.
     pub(in crate::report) allows: String,
     /// The setting that prevents the anomaly, such as `--r 2 --w 2`.
@@ -20,15 +20,20 @@ pub(in crate::report) struct Setting {
 
 /// Returns advice if a setting explains a stale register read. No setting explains other
 /// violations.
-pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Setting> {
-    let newer = clash.against?;
-    let says = |allows: String, forbids: &str| Some(Setting { allows, forbids: forbids.into() });
+pub(super) fn advice_for_stale_read(
+    plan: &Plan,
+    history: &History,
+    conflict: &ResolvedConflict<'_>,
+) -> Option<SettingAdvice> {
+    let newer = conflict.against?;
+    let advice =
+        |allows: String, forbids: &str| Some(SettingAdvice { allows, forbids: forbids.into() });
     match &plan.system {
         SystemPlan::Quorum(quorum) if quorum.bug.is_none() => {
             let (n, r, w) = (quorum.n, quorum.r, quorum.w);
             let majority = n / 2 + 1;
             if r + w <= n {
-                return says(
+                return advice(
                     format!(
                         "R+W ≤ N ({r}+{w} ≤ {n}): a read quorum can miss every replica that has \
                          the write"
@@ -37,24 +42,28 @@ pub(super) fn of(plan: &Plan, history: &History, clash: &Clash<'_>) -> Option<Se
                 );
             }
             // Missing write-back explains only a conflict between two reads.
-            let is_read = history.function(newer) == "read" && newer.f == Function::Read;
-            (is_read && !quorum.write_back).then(|| Setting {
+            let is_read = history.function(newer) == "read" && newer.f == OpFunction::Read;
+            (is_read && !quorum.write_back).then(|| SettingAdvice {
                 allows: "without write-back, one read can see a value that the next read misses"
                     .into(),
                 forbids: "write-back (remove --no-write-back)".into(),
             })
         }
-        SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == Reads::Local => says(
-            "--read-mode local: a member serves reads from its own state, which may be stale"
-                .into(),
-            "--read-mode read-index",
-        ),
-        SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == Reads::Lease => says(
-            "--read-mode lease: reads are correct only while all clocks run at the same rate"
-                .into(),
-            "--read-mode read-index",
-        ),
-        SystemPlan::Etcd(etcd) if etcd.serializable => says(
+        SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == ReadModeOption::Local => {
+            advice(
+                "--read-mode local: a member serves reads from its own state, which may be stale"
+                    .into(),
+                "--read-mode read-index",
+            )
+        }
+        SystemPlan::Raft(raft) if raft.bug.is_none() && raft.reads == ReadModeOption::Lease => {
+            advice(
+                "--read-mode lease: reads are correct only while all clocks run at the same rate"
+                    .into(),
+                "--read-mode read-index",
+            )
+        }
+        SystemPlan::Etcd(etcd) if etcd.serializable => advice(
             "--serializable: a member serves reads from its own state, without a quorum".into(),
             "the default, without --serializable",
         ),

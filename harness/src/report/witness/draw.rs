@@ -5,96 +5,104 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
-use squall_checker::seconds::digits_of;
+use squall_checker::seconds::digits_to_distinguish;
 use squall_checker::sorting;
 
-use super::layout::{BOX_PX, Break, FAULTS_PX, LANE_PX, Layout, ROW_PX, ribbon_name};
-use super::scene::{Fault, Part, Scene, Shown};
-use super::words::{columns, duration, long, value};
-use crate::report::svg::{CHAR_PX, Drawing, SMALL_PX, circle, line, n, path, rect, rounded, text};
-use crate::report::tokens::fault_token;
-use crate::report::words::plural;
+use super::content::{DiagramContent, FaultBar, OperationBox, OperationRole};
+use super::layout::{
+    AxisBreak, BOX_PX, FAULTS_TOP_PX, LANE_PX, ROW_PX, WitnessLayout, ribbon_label,
+};
+use super::short_text::{abbreviate, format_duration, truncate_long, width_in_columns};
+use crate::report::formatting::plural;
+use crate::report::palette::fault_color;
+use crate::report::svg::{
+    CHAR_PX, SMALL_CHAR_PX, SvgDrawing, circle, coord, line, path, rect, rounded_rect, text,
+};
 
 /// Top and height of the ribbon, the strip above the rows that shows the register's value over
 /// time.
 const RIBBON_PX: (f64, f64) = (8.0, 22.0);
 /// Minimum distance between two time labels on the axis.
-const TIMES_APART_PX: f64 = 72.0;
+const TIME_LABEL_GAP_PX: f64 = 72.0;
 
 /// Draws the witness diagram. `name` is its accessible name, for screen readers.
-pub(super) fn drawing(scene: &Scene<'_>, layout: &Layout, name: String) -> Drawing {
-    let canvas = Canvas { scene, layout };
+pub(super) fn draw_witness(
+    content: &DiagramContent<'_>,
+    layout: &WitnessLayout,
+    name: String,
+) -> SvgDrawing {
+    let canvas = WitnessCanvas { content, layout };
     let marks = html! {
-        (canvas.faults())
-        (canvas.rows())
-        (canvas.zone())
-        (canvas.breaks())
-        (canvas.ties())
-        (canvas.fault_names())
-        @for place in 0..scene.shown.len() { (canvas.operation(place)) }
-        (canvas.points())
-        (canvas.verdict())
-        (canvas.ribbon())
-        (canvas.axis())
+        (canvas.draw_faults())
+        (canvas.draw_rows())
+        (canvas.draw_conflict_gap())
+        (canvas.draw_axis_breaks())
+        (canvas.draw_connectors())
+        (canvas.draw_fault_labels())
+        @for index in 0..content.boxes.len() { (canvas.draw_operation(index)) }
+        (canvas.draw_linearization_points())
+        (canvas.draw_conflict())
+        (canvas.draw_value_ribbon())
+        (canvas.draw_time_axis())
     };
-    Drawing { width: layout.width, height: layout.height, name, marks }
+    SvgDrawing { width: layout.width, height: layout.height, name, elements: marks }
 }
 
-struct Canvas<'a> {
-    scene: &'a Scene<'a>,
-    layout: &'a Layout,
+struct WitnessCanvas<'a> {
+    content: &'a DiagramContent<'a>,
+    layout: &'a WitnessLayout,
 }
 
-impl Canvas<'_> {
+impl WitnessCanvas<'_> {
     /// Draws each fault as a bar above the rows and a tint behind them.
-    fn faults(&self) -> Markup {
-        let right = self.layout.span().1;
-        let bar = |(lane, fault): (usize, &Fault)| {
-            let x0 = self.fault_begin(fault);
+    fn draw_faults(&self) -> Markup {
+        let right = self.layout.x_range().1;
+        let bar = |(lane, fault): (usize, &FaultBar)| {
+            let x0 = self.fault_start_x(fault);
             let x1 = match fault.to_ns {
-                Some(to_ns) if to_ns <= self.scene.to_ns => self.layout.x(to_ns),
+                Some(to_ns) if to_ns <= self.content.to_ns => self.layout.time_to_x(to_ns),
                 _ => right,
             };
-            let class = fault_token(&fault.kind);
-            let y = FAULTS_PX + LANE_PX * lane as f64;
+            let class = fault_color(&fault.kind);
+            let y = FAULTS_TOP_PX + LANE_PX * lane as f64;
             html! {
                 g.shade { (rect(x0, y, x1 - x0, self.layout.bottom - y, class)) }
-                g.bar { (rounded([x0, y, x1 - x0, 4.0], 2.0, class)) }
+                g.bar { (rounded_rect([x0, y, x1 - x0, 4.0], 2.0, class)) }
             }
         };
-        html! { @for fault in self.scene.faults.iter().enumerate() { (bar(fault)) } }
+        html! { @for fault in self.content.faults.iter().enumerate() { (bar(fault)) } }
     }
 
     /// Draws the fault labels on opaque backgrounds, because connector lines pass through them.
-    fn fault_names(&self) -> Markup {
-        let (left, right) = self.layout.span();
-        let name = |(lane, fault): (usize, &Fault)| {
-            let y = FAULTS_PX + LANE_PX * lane as f64 + 15.5;
-            let width = columns(&fault.label) * SMALL_PX;
+    fn draw_fault_labels(&self) -> Markup {
+        let (left, right) = self.layout.x_range();
+        let name = |(lane, fault): (usize, &FaultBar)| {
+            let y = FAULTS_TOP_PX + LANE_PX * lane as f64 + 15.5;
+            let width = width_in_columns(&fault.label) * SMALL_CHAR_PX;
             // Place the label at the start of the bar, or further left if it would not fit.
-            let x = (self.fault_begin(fault) + 4.0).min(right - width).max(left);
-            let class = format!("tiny {}", fault_token(&fault.kind));
+            let x = (self.fault_start_x(fault) + 4.0).min(right - width).max(left);
+            let class = format!("tiny {}", fault_color(&fault.kind));
             html! {
                 (rect(x - 2.0, y - 9.5, width + 4.0, 12.0, "gap"))
                 (text(x, y, "start", &class, &fault.label))
             }
         };
-        html! { @for fault in self.scene.faults.iter().enumerate() { (name(fault)) } }
+        html! { @for fault in self.content.faults.iter().enumerate() { (name(fault)) } }
     }
 
-    fn fault_begin(&self, fault: &Fault) -> f64 {
-        if fault.from_ns < self.scene.from_ns {
-            self.layout.span().0 - 8.0
+    fn fault_start_x(&self, fault: &FaultBar) -> f64 {
+        if fault.from_ns < self.content.from_ns {
+            self.layout.x_range().0 - 8.0
         } else {
-            self.layout.x(fault.from_ns)
+            self.layout.time_to_x(fault.from_ns)
         }
     }
 
-    fn rows(&self) -> Markup {
-        let (left, right) = self.layout.span();
+    fn draw_rows(&self) -> Markup {
+        let (left, right) = self.layout.x_range();
         html! {
-            @for (row, name) in self.scene.rows.iter().enumerate() {
-                @let y = self.layout.y(row);
+            @for (row, name) in self.content.rows.iter().enumerate() {
+                @let y = self.layout.row_y(row);
                 g {
                     (line(left - 8.0, y, right, y, "row"))
                     (text(left - 18.0, y + 4.0, "end", "quiet", name))
@@ -103,8 +111,8 @@ impl Canvas<'_> {
         }
     }
 
-    fn zone(&self) -> Markup {
-        let Some((x0, x1)) = self.zone_edges() else { return html! {} };
+    fn draw_conflict_gap(&self) -> Markup {
+        let Some((x0, x1)) = self.conflict_gap_edges() else { return html! {} };
         let (top, bottom) = (self.layout.top - 2.0, self.layout.bottom);
         html! {
             (rect(x0, top, x1 - x0, bottom - top, "zone"))
@@ -112,100 +120,103 @@ impl Canvas<'_> {
         }
     }
 
-    fn zone_edges(&self) -> Option<(f64, f64)> {
-        let (from_ns, to_ns) = self.scene.conflict.as_ref()?.zone_ns?;
-        Some((self.layout.x(from_ns), self.layout.x(to_ns)))
+    fn conflict_gap_edges(&self) -> Option<(f64, f64)> {
+        let (from_ns, to_ns) = self.content.conflict.as_ref()?.gap_ns?;
+        Some((self.layout.time_to_x(from_ns), self.layout.time_to_x(to_ns)))
     }
 
     /// Draws a pair of zigzags through all rows wherever time or operations are omitted.
-    fn breaks(&self) -> Markup {
+    fn draw_axis_breaks(&self) -> Markup {
         let (top, bottom) = (self.layout.top - 2.0, self.layout.bottom);
         html! {
-            @for stretch in &self.layout.breaks {
-                (rect(stretch.x - 5.0, top, 10.0, bottom - top, "gap"))
-                @for dx in [-5.0, 5.0] { (zigzag(stretch.x + dx, top, bottom)) }
+            @for axis_break in &self.layout.breaks {
+                (rect(axis_break.x - 5.0, top, 10.0, bottom - top, "gap"))
+                @for dx in [-5.0, 5.0] { (draw_zigzag(axis_break.x + dx, top, bottom)) }
             }
         }
     }
 
     /// Connects each linearization point to the ribbon. Drawn below the boxes so as not to cross
     /// text.
-    fn ties(&self) -> Markup {
+    fn draw_connectors(&self) -> Markup {
         let bottom = RIBBON_PX.0 + RIBBON_PX.1;
         html! {
-            @for (place, x) in self.placed() {
-                (line(x, bottom, x, self.box_top(place), "tie"))
+            @for (index, x) in self.linearization_points() {
+                (line(x, bottom, x, self.box_top(index), "tie"))
             }
         }
     }
 
-    fn points(&self) -> Markup {
-        let radius = |place: usize| match self.scene.shown[place].part {
-            Part::Context => 3.2,
+    fn draw_linearization_points(&self) -> Markup {
+        let radius = |index: usize| match self.content.boxes[index].role {
+            OperationRole::Context => 3.2,
             _ => 4.6,
         };
         html! {
-            @for (place, x) in self.placed() {
-                (circle(x, self.box_top(place), radius(place), "point"))
+            @for (index, x) in self.linearization_points() {
+                (circle(x, self.box_top(index), radius(index), "point"))
             }
         }
     }
 
-    fn box_top(&self, place: usize) -> f64 {
-        self.layout.y(self.scene.shown[place].row) - BOX_PX / 2.0
+    fn box_top(&self, index: usize) -> f64 {
+        self.layout.row_y(self.content.boxes[index].row) - BOX_PX / 2.0
     }
 
     /// Returns the index of each linearized operation and the x coordinate of its linearization
     /// point.
-    fn placed(&self) -> impl Iterator<Item = (usize, f64)> {
-        self.scene.order.iter().copied().zip(self.layout.points.iter().copied())
+    fn linearization_points(&self) -> impl Iterator<Item = (usize, f64)> {
+        self.content.order.iter().copied().zip(self.layout.points.iter().copied())
     }
 
-    fn operation(&self, place: usize) -> Markup {
-        let shown = &self.scene.shown[place];
-        let (x0, x1) = self.layout.edges(self.scene, place);
-        let y = self.layout.y(shown.row);
+    fn draw_operation(&self, index: usize) -> Markup {
+        let op_box = &self.content.boxes[index];
+        let (x0, x1) = self.layout.box_edges(self.content, index);
+        let y = self.layout.row_y(op_box.row);
         // Keep an instantaneous operation visible.
         let width = (x1 - x0).max(3.0);
-        let is_open = shown.operation.outcome == Outcome::Unknown;
-        let (class, char_px, inset) = match shown.part {
-            Part::Context => ("small", SMALL_PX, 8.0),
-            Part::Impossible => ("wrong", CHAR_PX, 10.0),
-            Part::Proof => ("strong", CHAR_PX, 10.0),
+        let is_indeterminate = op_box.operation.outcome == Outcome::Unknown;
+        let (class, char_px, inset) = match op_box.role {
+            OperationRole::Context => ("small", SMALL_CHAR_PX, 8.0),
+            OperationRole::Impossible => ("wrong", CHAR_PX, 10.0),
+            OperationRole::Witness => ("strong", CHAR_PX, 10.0),
         };
         html! {
-            g id=(format!("op{}", shown.operation.invoke_line())) {
-                title { (title(self.scene.history, shown, &self.scene.rows[shown.row])) }
-                (rounded([x0, y - BOX_PX / 2.0, width, BOX_PX], 5.0, box_class(shown)))
-                @if is_open { (path(&format!("M{} {}l-9 -6v12z", n(x1 + 1.0), n(y)), "arrow")) }
-                @if columns(&shown.label) * char_px + inset <= width + 1.0 {
-                    (text(x0 + inset, y + 4.3, "start", class, &shown.label))
+            g id=(format!("op{}", op_box.operation.invoke_line())) {
+                title { (operation_tooltip(self.content.history, op_box, &self.content.rows[op_box.row])) }
+                (rounded_rect([x0, y - BOX_PX / 2.0, width, BOX_PX], 5.0, box_class(op_box)))
+                @if is_indeterminate { (path(&format!("M{} {}l-9 -6v12z", coord(x1 + 1.0), coord(y)), "arrow")) }
+                @if width_in_columns(&op_box.label) * char_px + inset <= width + 1.0 {
+                    (text(x0 + inset, y + 4.3, "start", class, &op_box.label))
                 }
             }
         }
     }
 
     /// Marks the operation that cannot be linearized with a cross and the reason.
-    fn verdict(&self) -> Markup {
-        let Some(conflict) = &self.scene.conflict else { return html! {} };
-        let (bad, sentence) = (conflict.impossible, conflict.sentence.as_str());
-        let row = self.scene.shown[bad].row;
-        let (x0, x1) = self.layout.edges(self.scene, bad);
-        let (middle, y) = ((x0 + x1) / 2.0, self.layout.y(row));
-        let cross =
-            format!("M{} {}l10 10m0 -10l-10 10", n(middle - 5.0), n(y - BOX_PX / 2.0 - 5.0));
-        let width = columns(sentence) * CHAR_PX;
-        let Some((z0, z1)) = self.zone_edges() else {
-            let (left, right) = self.layout.span();
+    fn draw_conflict(&self) -> Markup {
+        let Some(conflict) = &self.content.conflict else { return html! {} };
+        let (failing, sentence) = (conflict.impossible, conflict.sentence.as_str());
+        let row = self.content.boxes[failing].row;
+        let (x0, x1) = self.layout.box_edges(self.content, failing);
+        let (middle, y) = ((x0 + x1) / 2.0, self.layout.row_y(row));
+        let cross = format!(
+            "M{} {}l10 10m0 -10l-10 10",
+            coord(middle - 5.0),
+            coord(y - BOX_PX / 2.0 - 5.0)
+        );
+        let width = width_in_columns(sentence) * CHAR_PX;
+        let Some((z0, z1)) = self.conflict_gap_edges() else {
+            let (left, right) = self.layout.x_range();
             let x = middle.min(right - width / 2.0).max(left + width / 2.0);
             return html! {
                 (path(&cross, "cross"))
                 (text(x, y + 28.0, "middle", "wrong", sentence))
             };
         };
-        let is_free = (0..self.scene.shown.len()).all(|place| {
-            let (a, b) = self.layout.edges(self.scene, place);
-            self.scene.shown[place].row != row || place == bad || b <= z0 || a >= z1
+        let is_free = (0..self.content.boxes.len()).all(|index| {
+            let (a, b) = self.layout.box_edges(self.content, index);
+            self.content.boxes[index].row != row || index == failing || b <= z0 || a >= z1
         });
         let baseline = if is_free { y - 4.0 } else { y + 28.0 };
         let left = (z0 + z1 - width) / 2.0 - 2.0;
@@ -214,61 +225,63 @@ impl Canvas<'_> {
             // The text needs an opaque background, because connectors from lower rows pass here.
             (rect(left, baseline - 11.0, width + 4.0, 14.5, "plate"))
             (text((z0 + z1) / 2.0, baseline, "middle", "wrong", sentence))
-            @if is_free { (double_arrow(z0 + 3.0, z1 - 3.0, y + 7.0)) }
+            @if is_free { (draw_double_arrow(z0 + 3.0, z1 - 3.0, y + 7.0)) }
         }
     }
 
     /// Draws the strip that shows the register's value between linearization points.
-    fn ribbon(&self) -> Markup {
-        let (left, right) = self.layout.span();
+    fn draw_value_ribbon(&self) -> Markup {
+        let (left, right) = self.layout.x_range();
         let (top, height) = RIBBON_PX;
-        let mut states: Vec<(f64, &Shown<'_>)> = Vec::new();
-        for (place, x) in self.placed() {
-            let shown = &self.scene.shown[place];
-            if shown.writes {
-                states.push((x, shown));
+        let mut states: Vec<(f64, &OperationBox<'_>)> = Vec::new();
+        for (box_index, x) in self.linearization_points() {
+            let op_box = &self.content.boxes[box_index];
+            if op_box.is_write {
+                states.push((x, op_box));
             } else if states.is_empty() {
                 // A read before any write shows the initial value.
-                states.push((left - 8.0, shown));
+                states.push((left - 8.0, op_box));
             }
         }
-        let state = |index: usize, x0: f64, shown: &Shown<'_>| {
+        let state = |index: usize, x0: f64, op_box: &OperationBox<'_>| {
             let x1 = states.get(index + 1).map_or(right, |(x, _)| *x - 3.0);
-            let class = if shown.part == Part::Context { "context" } else { "proof" };
-            let full = shown.after.as_deref().unwrap_or_default();
-            let label = value(full);
+            let class = if op_box.role == OperationRole::Context { "context" } else { "proof" };
+            let full = op_box.value_after.as_deref().unwrap_or_default();
+            let label = abbreviate(full);
             html! {
                 g {
-                    title { (long(full)) }
-                    (rounded([x0, top, (x1 - x0).max(1.0), height], 4.0, class))
-                    @if columns(&label) * CHAR_PX + 6.0 <= x1 - x0 {
+                    title { (truncate_long(full)) }
+                    (rounded_rect([x0, top, (x1 - x0).max(1.0), height], 4.0, class))
+                    @if width_in_columns(&label) * CHAR_PX + 6.0 <= x1 - x0 {
                         (text((x0 + x1) / 2.0, top + 15.5, "middle", "strong", &label))
                     }
                 }
             }
         };
         html! {
-            (text(left - 18.0, top + 15.0, "end", "quiet", &ribbon_name(self.scene)))
-            @for (index, (x0, shown)) in states.iter().enumerate() { (state(index, *x0, shown)) }
+            (text(left - 18.0, top + 15.0, "end", "quiet", &ribbon_label(self.content)))
+            @for (index, (x0, op_box)) in states.iter().enumerate() { (state(index, *x0, op_box)) }
         }
     }
 
-    fn axis(&self) -> Markup {
-        let (left, right) = self.layout.span();
+    fn draw_time_axis(&self) -> Markup {
+        let (left, right) = self.layout.x_range();
         let y = self.layout.bottom + 4.0;
-        let moments = self.scene.shown.iter().flat_map(|shown| {
-            [Some(shown.operation.invoked_ns), shown.operation.returned_ns()].into_iter().flatten()
+        let times_ns = self.content.boxes.iter().flat_map(|op_box| {
+            [Some(op_box.operation.invoked_ns), op_box.operation.returned_ns()]
+                .into_iter()
+                .flatten()
         });
-        let ticks: BTreeSet<u64> = sorting::set(moments);
+        let ticks: BTreeSet<u64> = sorting::collect_set(times_ns);
         let note = "the value shown is derived only from the operations in the counterexample";
         html! {
             (line(left - 8.0, y, right, y, "axis"))
-            @for x in ticks.into_iter().map(|time_ns| self.layout.x(time_ns)) {
+            @for x in ticks.into_iter().map(|time_ns| self.layout.time_to_x(time_ns)) {
                 (line(x, y, x, y + 4.0, "axis"))
             }
-            (self.times(y + 18.0))
-            (self.left_out(y + 34.0))
-            @if self.scene.is_witness_alone() {
+            (self.draw_time_labels(y + 18.0))
+            (self.draw_break_labels(y + 34.0))
+            @if self.content.order_omits_context() {
                 (text(left - 8.0, self.layout.height - 10.0, "start", "small", note))
             }
         }
@@ -276,100 +289,109 @@ impl Canvas<'_> {
 
     /// Labels the times of the witness's operations where they fit, starting with the conflict's
     /// gap.
-    fn times(&self, y: f64) -> Markup {
-        let conflict = self.scene.conflict.as_ref();
-        let mut wanted: Vec<u64> = conflict
-            .and_then(|conflict| conflict.zone_ns)
+    fn draw_time_labels(&self, y: f64) -> Markup {
+        let conflict = self.content.conflict.as_ref();
+        let mut times_ns: Vec<u64> = conflict
+            .and_then(|conflict| conflict.gap_ns)
             .map_or(Vec::new(), |(from_ns, to_ns)| vec![from_ns, to_ns]);
-        for shown in self.scene.shown.iter().filter(|shown| shown.part != Part::Context) {
-            wanted.push(shown.operation.invoked_ns);
-            wanted.extend(shown.operation.returned_ns());
+        for op_box in
+            self.content.boxes.iter().filter(|op_box| op_box.role != OperationRole::Context)
+        {
+            times_ns.push(op_box.operation.invoked_ns);
+            times_ns.extend(op_box.operation.returned_ns());
         }
-        let digits = digits_of(&wanted);
-        let moment = |time_ns: u64| self.scene.history.moment(time_ns, digits);
-        let apart = TIMES_APART_PX.max(columns(&moment(self.scene.to_ns)) * SMALL_PX + 10.0);
+        let digits = digits_to_distinguish(&times_ns);
+        let format_time = |time_ns: u64| self.content.history.format_time(time_ns, digits);
+        let min_gap = TIME_LABEL_GAP_PX
+            .max(width_in_columns(&format_time(self.content.to_ns)) * SMALL_CHAR_PX + 10.0);
         let mut taken: Vec<f64> = Vec::new();
-        wanted.retain(|&time_ns| {
-            let x = self.layout.x(time_ns);
-            let is_free = taken.iter().all(|other| (other - x).abs() >= apart);
+        times_ns.retain(|&time_ns| {
+            let x = self.layout.time_to_x(time_ns);
+            let is_free = taken.iter().all(|other| (other - x).abs() >= min_gap);
             taken.extend(is_free.then_some(x));
             is_free
         });
         html! {
-            @for (x, time_ns) in taken.into_iter().zip(wanted) {
-                @let x = x.min(self.layout.width - apart / 2.0);
-                (text(x, y, "middle", "small", &moment(time_ns)))
+            @for (x, time_ns) in taken.into_iter().zip(times_ns) {
+                @let x = x.min(self.layout.width - min_gap / 2.0);
+                (text(x, y, "middle", "small", &format_time(time_ns)))
             }
         }
     }
 
-    fn left_out(&self, y: f64) -> Markup {
+    fn draw_break_labels(&self, y: f64) -> Markup {
         // A label that would overlap the previous one goes on the second line.
         let mut ends = [f64::MIN; 2];
-        let place = |stretch: &Break| {
-            let mut label = duration(stretch.time_ns);
-            if stretch.hidden > 0 {
-                label += &format!(", {}", plural(stretch.hidden, "operation"));
+        let draw_label = |axis_break: &AxisBreak| {
+            let mut label = format_duration(axis_break.time_ns);
+            if axis_break.n_hidden > 0 {
+                label += &format!(", {}", plural(axis_break.n_hidden, "operation"));
             }
             label += " omitted";
-            let half = columns(&label) * SMALL_PX / 2.0;
-            let x = stretch.x.max(half + 4.0).min(self.layout.width - half - 4.0);
+            let half = width_in_columns(&label) * SMALL_CHAR_PX / 2.0;
+            let x = axis_break.x.max(half + 4.0).min(self.layout.width - half - 4.0);
             let line = ends.iter().position(|end| x - half > *end)?;
             ends[line] = x + half + 10.0;
             Some(text(x, y + 15.0 * line as f64, "middle", "small", &label))
         };
-        html! { @for label in self.layout.breaks.iter().filter_map(place) { (label) } }
+        html! { @for label in self.layout.breaks.iter().filter_map(draw_label) { (label) } }
     }
 }
 
-fn double_arrow(from: f64, to: f64, y: f64) -> Markup {
+fn draw_double_arrow(from: f64, to: f64, y: f64) -> Markup {
     let arrow = format!(
         "M{} {y}H{}M{} {up}l-7 5l7 5M{} {up}l7 5l-7 5",
-        n(from),
-        n(to),
-        n(from + 7.0),
-        n(to - 7.0),
-        y = n(y),
-        up = n(y - 5.0)
+        coord(from),
+        coord(to),
+        coord(from + 7.0),
+        coord(to - 7.0),
+        y = coord(y),
+        up = coord(y - 5.0)
     );
     path(&arrow, "mark")
 }
 
-fn zigzag(x: f64, top: f64, bottom: f64) -> Markup {
+fn draw_zigzag(x: f64, top: f64, bottom: f64) -> Markup {
     let turns = 2 * ((bottom - top) / ROW_PX * 2.0).ceil() as usize;
     let points: Vec<String> = (0..=turns)
         .map(|turn| {
             let side = if turn % 2 == 0 { -3.5 } else { 3.5 };
-            format!("{},{}", n(x + side), n(top + (bottom - top) * turn as f64 / turns as f64))
+            format!(
+                "{},{}",
+                coord(x + side),
+                coord(top + (bottom - top) * turn as f64 / turns as f64)
+            )
         })
         .collect();
     html! { polyline points=(points.join(" ")) class="axis" {} }
 }
 
-fn box_class(shown: &Shown<'_>) -> &'static str {
-    match (shown.part, shown.operation.outcome) {
-        (Part::Impossible, _) => "bad",
+fn box_class(op_box: &OperationBox<'_>) -> &'static str {
+    match (op_box.role, op_box.operation.outcome) {
+        (OperationRole::Impossible, _) => "bad",
         (_, Outcome::Unknown) => "open",
         (_, Outcome::Fail) => "refused",
-        (Part::Proof, _) => "proof",
-        (Part::Context, _) => "context",
+        (OperationRole::Witness, _) => "proof",
+        (OperationRole::Context, _) => "context",
     }
 }
 
 /// Returns the tooltip of an operation's box.
-fn title(history: &History, shown: &Shown<'_>, row: &str) -> String {
-    let operation = shown.operation;
+fn operation_tooltip(history: &History, op_box: &OperationBox<'_>, row: &str) -> String {
+    let operation = op_box.operation;
     let returned = operation.returned_ns().map_or_else(
         || "outcome unknown".to_owned(),
-        |time_ns| format!("returned {}", history.moment(time_ns, 9)),
+        |time_ns| format!("returned {}", history.format_time(time_ns, 9)),
     );
-    let after =
-        shown.full.as_deref().map_or_else(String::new, |value| format!(", value {}", long(value)));
+    let after = op_box
+        .full_value
+        .as_deref()
+        .map_or_else(String::new, |value| format!(", value {}", truncate_long(value)));
     let lines = operation.complete_line().map_or_else(String::new, |line| format!(", {line}"));
     format!(
         "{}, {row}: invoked {}, {returned}{after}; history lines {}{lines}",
-        shown.label,
-        history.moment(operation.invoked_ns, 9),
+        op_box.label,
+        history.format_time(operation.invoked_ns, 9),
         operation.invoke_line()
     )
 }

@@ -1,31 +1,39 @@
 //! Builds the short labels that describe operations and their results in the witness diagram.
 
 use squall_checker::history::History;
-use squall_checker::history::operation::{Function, Operation, Outcome};
-use squall_checker::model::Value;
+use squall_checker::history::operation::{OpFunction, Operation, Outcome};
+use squall_checker::model::ModelValue;
 
-use super::arrange::pair;
-use super::scene::Part;
-use super::words::value;
+use super::content::OperationRole;
+use super::linearize::parse_cas_argument;
+use super::short_text::abbreviate;
 
 /// Maximum number of a transaction's micro-operations that a label lists.
-const PARTS_MAX: usize = 4;
+const MICRO_OPS_MAX: usize = 4;
 
 /// Returns the label of a register operation, such as `cas 1→2`.
-pub(super) fn label(history: &History, operation: &Operation, part: Part) -> String {
-    let argument = || value(&history.value(operation.argument));
+pub(super) fn register_label(
+    history: &History,
+    operation: &Operation,
+    role: OperationRole,
+) -> String {
+    let argument = || abbreviate(&history.value(operation.argument));
     let text = match operation.f {
-        Function::Write => format!("write {}", argument()),
-        Function::Read => match operation.observed() {
-            Some(seen) if part == Part::Context => format!("read {}", value(&history.value(seen))),
-            Some(seen) => format!("read → {}", value(&history.value(seen))),
+        OpFunction::Write => format!("write {}", argument()),
+        OpFunction::Read => match operation.observed() {
+            Some(result) if role == OperationRole::Context => {
+                format!("read {}", abbreviate(&history.value(result)))
+            }
+            Some(result) => format!("read → {}", abbreviate(&history.value(result))),
             None => "read".to_owned(),
         },
-        Function::Cas => match pair(&history.value(operation.argument)) {
-            Some((expected, new)) => format!("cas {}→{}", value(&expected), value(&new)),
+        OpFunction::Cas => match parse_cas_argument(&history.value(operation.argument)) {
+            Some((expected, new)) => format!("cas {}→{}", abbreviate(&expected), abbreviate(&new)),
             None => "cas".to_owned(),
         },
-        Function::Other(_) => format!("{} {}", value(history.function(operation)), argument()),
+        OpFunction::Other(_) => {
+            format!("{} {}", abbreviate(history.function(operation)), argument())
+        }
     };
     match operation.outcome {
         Outcome::Ok => text,
@@ -36,32 +44,42 @@ pub(super) fn label(history: &History, operation: &Operation, part: Part) -> Str
 
 /// Returns the label of an operation on any object other than a register. `result` overrides the
 /// history's value with the one that the witness kept.
-pub(super) fn general(history: &History, operation: &Operation, seen: Option<&str>) -> String {
-    let f = value(history.function(operation));
-    let asked = history.value(operation.argument);
-    let observed = observed(history, operation);
-    let seen = seen.or(observed.as_deref()).filter(|_| operation.outcome == Outcome::Ok);
-    let text = match (history.function(operation), seen) {
-        ("acquire" | "inc" | "dec" | "increment" | "decrement", Some(seen))
-            if asked == "null" && is_answer(seen) =>
+pub(super) fn generic_label(
+    history: &History,
+    operation: &Operation,
+    result: Option<&str>,
+) -> String {
+    let f = abbreviate(history.function(operation));
+    let argument = history.value(operation.argument);
+    let observed = observed_json(history, operation);
+    let result = result.or(observed.as_deref()).filter(|_| operation.outcome == Outcome::Ok);
+    let text = match (history.function(operation), result) {
+        ("acquire" | "inc" | "dec" | "increment" | "decrement", Some(result))
+            if argument == "null" && is_number_or_object(result) =>
         {
-            format!("{f} → {}", value(seen))
+            format!("{f} → {}", abbreviate(result))
         }
-        ("inc" | "dec" | "increment" | "decrement" | "add", Some(seen))
-            if seen != asked && is_answer(seen) =>
+        ("inc" | "dec" | "increment" | "decrement" | "add", Some(result))
+            if result != argument && is_number_or_object(result) =>
         {
-            format!("{f} {} → {}", value(&asked), value(seen))
+            format!("{f} {} → {}", abbreviate(&argument), abbreviate(result))
         }
-        ("upsert", Some(seen)) => format!("{f} {} → {}", value(&asked), value(seen)),
+        ("upsert", Some(result)) => {
+            format!("{f} {} → {}", abbreviate(&argument), abbreviate(result))
+        }
         ("acquire" | "release", _) => f,
-        ("inc" | "dec" | "increment" | "decrement", _) if asked == "null" => f,
+        ("inc" | "dec" | "increment" | "decrement", _) if argument == "null" => f,
         ("dequeue", Some("null")) => format!("{f} → nothing"),
-        ("dequeue" | "read" | "drain" | "generate", Some(seen)) => format!("{f} → {}", value(seen)),
+        ("dequeue" | "read" | "drain" | "generate", Some(result)) => {
+            format!("{f} → {}", abbreviate(result))
+        }
         ("dequeue" | "read" | "drain" | "generate", None) => f,
-        ("contains", Some(seen)) => format!("{f} {} → {}", value(&asked), value(seen)),
-        ("txn", seen) => format!("{f} {}", transaction(seen.unwrap_or(&asked))),
-        (_, Some(seen)) if asked == "null" => format!("{f} → {}", value(seen)),
-        _ => format!("{f} {}", value(&asked)),
+        ("contains", Some(result)) => {
+            format!("{f} {} → {}", abbreviate(&argument), abbreviate(result))
+        }
+        ("txn", result) => format!("{f} {}", format_transaction(result.unwrap_or(&argument))),
+        (_, Some(result)) if argument == "null" => format!("{f} → {}", abbreviate(result)),
+        _ => format!("{f} {}", abbreviate(&argument)),
     };
     match operation.outcome {
         Outcome::Ok => text,
@@ -71,36 +89,42 @@ pub(super) fn general(history: &History, operation: &Operation, seen: Option<&st
 }
 
 /// Returns whether a result is a number or an object, such as a counter's sum or a lock's token.
-fn is_answer(seen: &str) -> bool {
-    seen.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '-' | '{'))
+fn is_number_or_object(result: &str) -> bool {
+    result.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '-' | '{'))
 }
 
 /// Returns the operation's untruncated result or, if that is null, its argument.
-pub(super) fn full(history: &History, operation: &Operation, seen: Option<&str>) -> Option<String> {
-    let seen = seen
+pub(super) fn full_value(
+    history: &History,
+    operation: &Operation,
+    result: Option<&str>,
+) -> Option<String> {
+    let result = result
         .map(str::to_owned)
-        .or_else(|| observed(history, operation))
-        .filter(|seen| seen != "null");
-    let asked =
-        Some(history.value(operation.argument).into_owned()).filter(|asked| asked != "null");
-    seen.or(asked)
+        .or_else(|| observed_json(history, operation))
+        .filter(|result| result != "null");
+    let argument =
+        Some(history.value(operation.argument).into_owned()).filter(|argument| argument != "null");
+    result.or(argument)
 }
 
-fn observed(history: &History, operation: &Operation) -> Option<String> {
-    operation.observed().map(|seen| history.value(seen).into_owned())
+fn observed_json(history: &History, operation: &Operation) -> Option<String> {
+    operation.observed().map(|result| history.value(result).into_owned())
 }
 
 /// Formats a transaction's micro-operations, such as `r x 1, w y 2`.
-fn transaction(json: &str) -> String {
-    let Some(parts) = Value::of_json(json).items() else {
-        return value(json);
+fn format_transaction(json: &str) -> String {
+    let Some(micro_ops) = ModelValue::from_json(json).items() else {
+        return abbreviate(json);
     };
-    let words = |part: &Value| match part.items() {
-        Some(items) => items.iter().map(|item| value(&item.name())).collect::<Vec<_>>().join(" "),
-        None => value(&part.to_string()),
+    let words = |micro_op: &ModelValue| match micro_op.items() {
+        Some(items) => {
+            items.iter().map(|item| abbreviate(&item.name())).collect::<Vec<_>>().join(" ")
+        }
+        None => abbreviate(&micro_op.to_string()),
     };
-    let more = parts.len().saturating_sub(PARTS_MAX);
+    let more = micro_ops.len().saturating_sub(MICRO_OPS_MAX);
     let more = (more > 0).then(|| format!("{more} more"));
-    let words: Vec<String> = parts.iter().take(PARTS_MAX).map(words).chain(more).collect();
+    let words: Vec<String> = micro_ops.iter().take(MICRO_OPS_MAX).map(words).chain(more).collect();
     words.join(", ")
 }

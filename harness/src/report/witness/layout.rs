@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use squall_checker::sorting::LightSort as _;
 
-use super::scene::{Candidates, Part, Scene};
-use super::words::{columns, value};
-use crate::report::svg::{CHAR_PX, SMALL_PX};
-use crate::report::timeline::{Axis, Span, compress};
+use super::content::{DiagramCandidates, DiagramContent, OperationRole};
+use super::short_text::{abbreviate, width_in_columns};
+use crate::report::compressed_axis::{CompressedAxis, MinWidthSpan, compress_times};
+use crate::report::svg::{CHAR_PX, SMALL_CHAR_PX};
 
 /// Height of a client's row.
 pub(super) const ROW_PX: f64 = 48.0;
 /// Height of an operation's box.
 pub(super) const BOX_PX: f64 = 30.0;
 /// Top of the first fault bar.
-pub(super) const FAULTS_PX: f64 = 40.0;
+pub(super) const FAULTS_TOP_PX: f64 = 40.0;
 /// Height of a fault bar with its label.
 pub(super) const LANE_PX: f64 = 20.0;
 /// Margin between the row labels and the first event, and after the last event.
@@ -29,19 +29,19 @@ const BREAKS_MAX: usize = 4;
 
 /// A break in the time axis, where time or operations are omitted.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Break {
+pub(super) struct AxisBreak {
     /// X coordinate of the break's centre.
     pub(super) x: f64,
     /// Duration of the omitted interval.
     pub(super) time_ns: u64,
     /// Number of operations on the key that were invoked in the interval and are not drawn.
-    pub(super) hidden: u64,
+    pub(super) n_hidden: u64,
 }
 
 /// Positions of all elements of a witness diagram, in pixels.
 #[derive(Debug)]
-pub(super) struct Layout {
-    axis: Axis,
+pub(super) struct WitnessLayout {
+    axis: CompressedAxis,
     /// A time just after all events, at which the boxes of indeterminate operations end.
     end_ns: u64,
     /// X coordinate of the start of the time axis.
@@ -55,38 +55,43 @@ pub(super) struct Layout {
     /// X coordinate of each linearization point in [`DiagramContent::order`]; empty if they do not
     /// fit.
     pub(super) points: Vec<f64>,
-    pub(super) breaks: Vec<Break>,
+    pub(super) breaks: Vec<AxisBreak>,
     /// Total number of operations on the key that are in the shown interval but are not drawn.
-    pub(super) hidden: u64,
+    pub(super) n_hidden: u64,
 }
 
 /// Selects as many context operations as fit the maximum width, and lays out the diagram.
-pub(super) fn fit<'a>(candidates: &Candidates<'a>) -> (Scene<'a>, Layout) {
+pub(super) fn fit_to_width<'a>(
+    candidates: &DiagramCandidates<'a>,
+) -> (DiagramContent<'a>, WitnessLayout) {
     for n_context in (1..=candidates.n_context()).rev() {
-        let scene = candidates.scene(n_context);
-        if gutter(&scene) + compressed(&scene, &[]).width() + 2.0 * MARGIN_PX <= WIDTH_MAX_PX {
-            let layout = Layout::of(&scene, candidates);
-            return (scene, layout);
+        let content = candidates.select(n_context);
+        if row_label_width(&content) + build_time_axis(&content, &[]).width() + 2.0 * MARGIN_PX
+            <= WIDTH_MAX_PX
+        {
+            let layout = WitnessLayout::new(&content, candidates);
+            return (content, layout);
         }
     }
-    let scene = candidates.scene(0);
-    let layout = Layout::of(&scene, candidates);
-    (scene, layout)
+    let content = candidates.select(0);
+    let layout = WitnessLayout::new(&content, candidates);
+    (content, layout)
 }
 
 /// Returns all event times in the diagram, each with whether it belongs to the witness.
-fn moments(scene: &Scene<'_>) -> BTreeMap<u64, bool> {
-    let mut moments: BTreeMap<u64, bool> = [(end_ns(scene), false)].into();
-    for shown in &scene.shown {
-        for time_ns in
-            [Some(shown.operation.invoked_ns), shown.operation.returned_ns()].into_iter().flatten()
+fn times(content: &DiagramContent<'_>) -> BTreeMap<u64, bool> {
+    let mut moments: BTreeMap<u64, bool> = [(axis_end_ns(content), false)].into();
+    for op_box in &content.boxes {
+        for time_ns in [Some(op_box.operation.invoked_ns), op_box.operation.returned_ns()]
+            .into_iter()
+            .flatten()
         {
-            *moments.entry(time_ns).or_default() |= shown.part != Part::Context;
+            *moments.entry(time_ns).or_default() |= op_box.role != OperationRole::Context;
         }
     }
-    for fault in &scene.faults {
+    for fault in &content.faults {
         for time_ns in [Some(fault.from_ns), fault.to_ns].into_iter().flatten() {
-            if (scene.from_ns..=scene.to_ns).contains(&time_ns) {
+            if (content.from_ns..=content.to_ns).contains(&time_ns) {
                 moments.entry(time_ns).or_default();
             }
         }
@@ -94,81 +99,82 @@ fn moments(scene: &Scene<'_>) -> BTreeMap<u64, bool> {
     moments
 }
 
-fn end_ns(scene: &Scene<'_>) -> u64 {
+fn axis_end_ns(content: &DiagramContent<'_>) -> u64 {
     // Leave room after the last event for indeterminate operations.
-    scene.to_ns.saturating_add(1_000_000)
+    content.to_ns.saturating_add(1_000_000)
 }
 
-fn compressed(scene: &Scene<'_>, more: &[Span]) -> Axis {
-    let end_ns = end_ns(scene);
-    let boxes = scene.shown.iter().map(|shown| Span {
-        from_ns: shown.operation.invoked_ns,
-        to_ns: shown.operation.returned_ns().unwrap_or(end_ns),
-        width: match shown.part {
-            Part::Context => columns(&shown.label) * SMALL_PX + 14.0,
-            _ => columns(&shown.label) * CHAR_PX + 26.0,
+fn build_time_axis(content: &DiagramContent<'_>, extra_spans: &[MinWidthSpan]) -> CompressedAxis {
+    let end_ns = axis_end_ns(content);
+    let boxes = content.boxes.iter().map(|op_box| MinWidthSpan {
+        from_ns: op_box.operation.invoked_ns,
+        to_ns: op_box.operation.returned_ns().unwrap_or(end_ns),
+        width: match op_box.role {
+            OperationRole::Context => width_in_columns(&op_box.label) * SMALL_CHAR_PX + 14.0,
+            _ => width_in_columns(&op_box.label) * CHAR_PX + 26.0,
         },
     });
-    let zone = scene.conflict.as_ref().and_then(|conflict| {
-        let (from_ns, to_ns) = conflict.zone_ns?;
-        let width = columns(&conflict.sentence) * CHAR_PX + 28.0;
-        Some(Span { from_ns, to_ns, width })
+    let gap = content.conflict.as_ref().and_then(|conflict| {
+        let (from_ns, to_ns) = conflict.gap_ns?;
+        let width = width_in_columns(&conflict.sentence) * CHAR_PX + 28.0;
+        Some(MinWidthSpan { from_ns, to_ns, width })
     });
-    let spans: Vec<Span> = boxes.chain(zone).chain(more.iter().copied()).collect();
-    compress(&moments(scene), &spans)
+    let spans: Vec<MinWidthSpan> = boxes.chain(gap).chain(extra_spans.iter().copied()).collect();
+    compress_times(&times(content), &spans)
 }
 
-fn gutter(scene: &Scene<'_>) -> f64 {
-    let names = scene.rows.iter().map(|name| columns(name) * CHAR_PX);
-    names.fold(columns(&ribbon_name(scene)) * CHAR_PX, f64::max) + 32.0
+fn row_label_width(content: &DiagramContent<'_>) -> f64 {
+    let names = content.rows.iter().map(|name| width_in_columns(name) * CHAR_PX);
+    names.fold(width_in_columns(&ribbon_label(content)) * CHAR_PX, f64::max) + 32.0
 }
 
 /// Returns the label to the left of the value ribbon.
-pub(super) fn ribbon_name(scene: &Scene<'_>) -> String {
-    if scene.has_value { format!("value of {}", scene.key) } else { scene.key.clone() }
+pub(super) fn ribbon_label(content: &DiagramContent<'_>) -> String {
+    if content.has_value { format!("value of {}", content.key) } else { content.key.clone() }
 }
 
-impl Layout {
-    fn of(scene: &Scene<'_>, candidates: &Candidates<'_>) -> Layout {
-        let times_ns: Vec<u64> = moments(scene).into_keys().collect();
-        let hidden = candidates.hidden(scene, &times_ns);
-        let mut left_out: Vec<(u64, u64, usize)> = times_ns
+impl WitnessLayout {
+    fn new(content: &DiagramContent<'_>, candidates: &DiagramCandidates<'_>) -> WitnessLayout {
+        let times_ns: Vec<u64> = times(content).into_keys().collect();
+        let hidden = candidates.count_hidden(content, &times_ns);
+        let mut omitted: Vec<(u64, u64, usize)> = times_ns
             .windows(2)
             .enumerate()
             .map(|(step, pair)| (hidden.get(&step).copied().unwrap_or(0), pair[1] - pair[0], step))
             .filter(|(hidden, time_ns, _)| *hidden > 0 || *time_ns > PAUSE_NS)
             .collect();
-        left_out.light_sort_by_key(|&(hidden, time_ns, step)| {
+        omitted.light_sort_by_key(|&(hidden, time_ns, step)| {
             (std::cmp::Reverse((time_ns > PAUSE_NS, hidden, time_ns)), step)
         });
-        left_out.truncate(BREAKS_MAX);
-        left_out.light_sort_by_key(|(.., step)| *step);
-        let room: Vec<Span> = left_out
+        omitted.truncate(BREAKS_MAX);
+        omitted.light_sort_by_key(|(.., step)| *step);
+        let break_spans: Vec<MinWidthSpan> = omitted
             .iter()
-            .map(|&(.., step)| Span {
+            .map(|&(.., step)| MinWidthSpan {
                 from_ns: times_ns[step],
                 to_ns: times_ns[step + 1],
                 width: 34.0,
             })
             .collect();
-        let axis = compressed(scene, &room);
-        let left = gutter(scene) + MARGIN_PX;
-        let breaks: Vec<Break> = left_out
+        let axis = build_time_axis(content, &break_spans);
+        let left = row_label_width(content) + MARGIN_PX;
+        let breaks: Vec<AxisBreak> = omitted
             .iter()
-            .map(|&(hidden, time_ns, step)| Break {
-                x: left + (axis.x(times_ns[step]) + axis.x(times_ns[step + 1])) / 2.0,
+            .map(|&(hidden, time_ns, step)| AxisBreak {
+                x: left
+                    + (axis.time_to_x(times_ns[step]) + axis.time_to_x(times_ns[step + 1])) / 2.0,
                 time_ns,
-                hidden,
+                n_hidden: hidden,
             })
             .collect();
-        let top = FAULTS_PX + 4.0 + LANE_PX * scene.faults.len() as f64;
-        let bottom = top + ROW_PX * scene.rows.len() as f64 + 4.0;
+        let top = FAULTS_TOP_PX + 4.0 + LANE_PX * content.faults.len() as f64;
+        let bottom = top + ROW_PX * content.rows.len() as f64 + 4.0;
         // The footer holds the time axis, up to two lines of break labels, and a note.
         let foot = 32.0
             + 16.0 * breaks.len().min(2) as f64
-            + if scene.is_witness_alone() { 20.0 } else { 0.0 };
-        let mut layout = Layout {
-            end_ns: end_ns(scene),
+            + if content.order_omits_context() { 20.0 } else { 0.0 };
+        let mut layout = WitnessLayout {
+            end_ns: axis_end_ns(content),
             left,
             top,
             width: left + axis.width() + MARGIN_PX,
@@ -176,79 +182,81 @@ impl Layout {
             bottom,
             points: Vec::new(),
             breaks,
-            hidden: hidden.values().sum(),
+            n_hidden: hidden.values().sum(),
             axis,
         };
-        layout.points = layout.place_points(scene);
+        layout.points = layout.place_points(content);
         layout
     }
 
-    pub(super) fn x(&self, time_ns: u64) -> f64 {
-        self.left + self.axis.x(time_ns)
+    pub(super) fn time_to_x(&self, time_ns: u64) -> f64 {
+        self.left + self.axis.time_to_x(time_ns)
     }
 
     /// Returns the x coordinates of the start and end of the time axis.
-    pub(super) fn span(&self) -> (f64, f64) {
-        (self.left, self.x(self.end_ns) + MARGIN_PX / 2.0)
+    pub(super) fn x_range(&self) -> (f64, f64) {
+        (self.left, self.time_to_x(self.end_ns) + MARGIN_PX / 2.0)
     }
 
     /// Returns the y coordinate of a row's centre.
-    pub(super) fn y(&self, row: usize) -> f64 {
+    pub(super) fn row_y(&self, row: usize) -> f64 {
         self.top + ROW_PX * (row as f64 + 0.5)
     }
 
     /// Returns the left and right x coordinates of an operation's box.
-    pub(super) fn edges(&self, scene: &Scene<'_>, place: usize) -> (f64, f64) {
-        let operation = scene.shown[place].operation;
-        let end = operation.returned_ns().map_or(self.span().1, |returned_ns| self.x(returned_ns));
-        (self.x(operation.invoked_ns), end)
+    pub(super) fn box_edges(&self, content: &DiagramContent<'_>, index: usize) -> (f64, f64) {
+        let operation = content.boxes[index].operation;
+        let end = operation
+            .returned_ns()
+            .map_or(self.x_range().1, |returned_ns| self.time_to_x(returned_ns));
+        (self.time_to_x(operation.invoked_ns), end)
     }
 
     /// Chooses a linearization point inside each box, in linearization order and as well spaced as
     /// possible.
-    fn place_points(&self, scene: &Scene<'_>) -> Vec<f64> {
+    fn place_points(&self, content: &DiagramContent<'_>) -> Vec<f64> {
         let edges: Vec<(f64, f64)> =
-            scene.order.iter().map(|&place| self.edges(scene, place)).collect();
+            content.order.iter().map(|&index| self.box_edges(content, index)).collect();
         // Prefer gaps that are wide enough to show each written value on the ribbon.
-        let room = |&place: &usize| {
-            let shown = &scene.shown[place];
-            let label = shown
-                .after
+        let label_gap = |&index: &usize| {
+            let op_box = &content.boxes[index];
+            let label = op_box
+                .value_after
                 .as_deref()
-                .filter(|_| shown.writes)
-                .map_or(0.0, |after| columns(&value(after)) * CHAR_PX);
+                .filter(|_| op_box.is_write)
+                .map_or(0.0, |after| width_in_columns(&abbreviate(after)) * CHAR_PX);
             label + 14.0
         };
-        let labeled: Vec<f64> = scene.order.iter().map(room).collect();
+        let labeled: Vec<f64> = content.order.iter().map(label_gap).collect();
         let even = [14.0, 7.0, 3.0, 0.0].map(|gap| vec![gap; edges.len()]);
         std::iter::once(labeled)
             .chain(even)
-            .find_map(|gaps| spread(&edges, &gaps))
+            .find_map(|gaps| spread_points(&edges, &gaps))
             .unwrap_or_default()
     }
 }
 
 /// Chooses one point per interval, as near its centre as possible, with point `i + 1` at least
 /// `gaps[i]` to the right of point `i`. Returns `None` if that is impossible.
-fn spread(edges: &[(f64, f64)], gaps: &[f64]) -> Option<Vec<f64>> {
+fn spread_points(edges: &[(f64, f64)], gaps: &[f64]) -> Option<Vec<f64>> {
     // A point on the very edge of a box looks as if it were outside.
-    let inset = |place: usize| {
-        let (from, to) = edges[place];
-        let inset = gaps[place].min(8.0).min((to - from) / 4.0);
+    let inset = |index: usize| {
+        let (from, to) = edges[index];
+        let inset = gaps[index].min(8.0).min((to - from) / 4.0);
         (from + inset, to - inset)
     };
-    let mut latest: Vec<f64> = (0..edges.len()).map(|place| inset(place).1).collect();
-    for place in (1..latest.len()).rev() {
-        latest[place - 1] = latest[place - 1].min(latest[place] - gaps[place - 1]);
+    let mut latest: Vec<f64> = (0..edges.len()).map(|index| inset(index).1).collect();
+    for index in (1..latest.len()).rev() {
+        latest[index - 1] = latest[index - 1].min(latest[index] - gaps[index - 1]);
     }
     let mut points: Vec<f64> = Vec::with_capacity(edges.len());
-    for (place, latest) in latest.into_iter().enumerate() {
-        let after = points.last().map_or(f64::MIN, |before| before + gaps[place - 1]);
-        let earliest = after.max(inset(place).0);
+    for (index, latest) in latest.into_iter().enumerate() {
+        let after = points.last().map_or(f64::MIN, |before| before + gaps[index - 1]);
+        let earliest = after.max(inset(index).0);
         if earliest > latest + 1e-6 {
             return None;
         }
-        let middle = (edges[place].0 + edges[place].1) / 2.0;
+        let middle = (edges[index].0 + edges[index].1) / 2.0;
         points.push(middle.clamp(earliest, latest.max(earliest)));
     }
     Some(points)
@@ -256,13 +264,16 @@ fn spread(edges: &[(f64, f64)], gaps: &[f64]) -> Option<Vec<f64>> {
 
 #[cfg(test)]
 mod tests {
-    use super::spread;
+    use super::spread_points;
 
     #[test]
     fn points_stay_in_their_boxes_and_in_order() {
-        assert_eq!(spread(&[(0.0, 100.0), (0.0, 100.0)], &[14.0; 2]), Some(vec![50.0, 64.0]));
-        assert_eq!(spread(&[(0.0, 100.0), (0.0, 40.0)], &[0.0; 2]), Some(vec![40.0, 40.0]));
-        assert_eq!(spread(&[(50.0, 100.0), (0.0, 40.0)], &[0.0; 2]), None);
-        assert_eq!(spread(&[], &[]), Some(vec![]));
+        assert_eq!(
+            spread_points(&[(0.0, 100.0), (0.0, 100.0)], &[14.0; 2]),
+            Some(vec![50.0, 64.0])
+        );
+        assert_eq!(spread_points(&[(0.0, 100.0), (0.0, 40.0)], &[0.0; 2]), Some(vec![40.0, 40.0]));
+        assert_eq!(spread_points(&[(50.0, 100.0), (0.0, 40.0)], &[0.0; 2]), None);
+        assert_eq!(spread_points(&[], &[]), Some(vec![]));
     }
 }

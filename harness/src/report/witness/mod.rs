@@ -9,48 +9,51 @@
 //! Only the witness's operations are needed, plus the failing operation for objects other than
 //! registers, so this works for a witness from any algorithm.
 
-mod arrange;
 mod conflict;
+mod content;
 mod draw;
 mod labels;
 mod layout;
+mod linearize;
 mod page;
-mod scene;
+pub(super) mod short_text;
 #[cfg(test)]
 mod tests;
 pub(super) mod transactions;
-pub(super) mod words;
 
-use crate::results::Picture;
+use crate::results::DiagramFiles;
 use maud::html;
 use squall_checker::history::History;
-use squall_checker::history::operation::{Function, Operation};
-use squall_checker::linearizability::Witness;
+use squall_checker::history::operation::{OpFunction, Operation};
+use squall_checker::linearizability::LinearizabilityWitness;
 
-use self::scene::Candidates;
-use super::page::{Exhibit, crumb};
-use super::words::plural;
+use self::content::DiagramCandidates;
+use super::formatting::plural;
+use super::page::{ViolationFigure, breadcrumb};
 
-impl Picture {
+impl DiagramFiles {
     /// Draws `witness`. Returns `None` if its operations are not in `history`.
-    pub fn of(history: &History, witness: &Witness) -> Option<Picture> {
+    pub fn from_witness(
+        history: &History,
+        witness: &LinearizabilityWitness,
+    ) -> Option<DiagramFiles> {
         let operations = plural(history.operations.len() as u64, "operation");
-        let run = history.header.as_ref().map(|header| crumb(header, &[operations]));
-        Some(exhibit(history, witness)?.picture(&run.unwrap_or_else(|| html! {})))
+        let run = history.header.as_ref().map(|header| breadcrumb(header, &[operations]));
+        Some(witness_figure(history, witness)?.to_files(&run.unwrap_or_else(|| html! {})))
     }
 }
 
 /// Describes an operation and its result, such as `write 7` or `read → 7`.
-pub(super) fn told(history: &History, operation: &Operation) -> String {
+pub(super) fn describe_operation(history: &History, operation: &Operation) -> String {
     match operation.f {
-        Function::Other(_) => labels::general(history, operation, None),
-        _ => labels::label(history, operation, scene::Part::Proof),
+        OpFunction::Other(_) => labels::generic_label(history, operation, None),
+        _ => labels::register_label(history, operation, content::OperationRole::Witness),
     }
 }
 
 /// The operation of a witness that cannot be linearized, and the operation that it contradicts.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clash<'a> {
+pub(super) struct ResolvedConflict<'a> {
     pub(super) impossible: &'a Operation,
     /// The operation whose value should have been observed instead, if it is known.
     pub(super) against: Option<&'a Operation>,
@@ -60,25 +63,31 @@ pub(super) struct Clash<'a> {
 
 /// Finds the witness's failing operation. Returns `None` if no single removal makes it
 /// linearizable.
-pub(super) fn clash<'a>(history: &'a History, witness: &Witness) -> Option<Clash<'a>> {
-    let (proof, conflict) = scene::proof(history, witness)?;
+pub(super) fn resolve_conflict<'a>(
+    history: &'a History,
+    witness: &LinearizabilityWitness,
+) -> Option<ResolvedConflict<'a>> {
+    let (operations, conflict) = content::resolve_witness(history, witness)?;
     let conflict = conflict?;
-    let impossible = proof[conflict.impossible];
+    let impossible = operations[conflict.impossible];
     let returned_ns = impossible.returned_ns().unwrap_or(impossible.invoked_ns);
-    let (from_ns, to_ns) = conflict.zone_ns.unwrap_or((impossible.invoked_ns, returned_ns));
-    Some(Clash {
+    let (from_ns, to_ns) = conflict.gap_ns.unwrap_or((impossible.invoked_ns, returned_ns));
+    Some(ResolvedConflict {
         impossible,
-        against: conflict.against.map(|place| proof[place]),
+        against: conflict.against.map(|index| operations[index]),
         span_ns: (from_ns.min(impossible.invoked_ns), to_ns.max(returned_ns)),
     })
 }
 
 /// Builds the diagram of a witness with its explanation. Returns `None` if its operations are not
 /// in `history`.
-pub(super) fn exhibit(history: &History, witness: &Witness) -> Option<Exhibit> {
-    let candidates = Candidates::of(history, witness)?;
-    let (scene, layout) = layout::fit(&candidates);
+pub(super) fn witness_figure(
+    history: &History,
+    witness: &LinearizabilityWitness,
+) -> Option<ViolationFigure> {
+    let candidates = DiagramCandidates::new(history, witness)?;
+    let (content, layout) = layout::fit_to_width(&candidates);
     let name = format!("{} {}: {}", witness.key_name(), witness.verb(), witness.sentence);
-    let drawing = draw::drawing(&scene, &layout, name);
-    Some(page::exhibit(history, witness, &scene, &layout, drawing))
+    let drawing = draw::draw_witness(&content, &layout, name);
+    Some(page::build_figure(history, witness, &content, &layout, drawing))
 }

@@ -4,128 +4,131 @@
 use maud::{Markup, html};
 use squall_checker::history::History;
 use squall_checker::history::operation::Outcome;
-use squall_checker::linearizability::Witness;
-use squall_checker::seconds::digits_of;
+use squall_checker::linearizability::LinearizabilityWitness;
+use squall_checker::seconds::digits_to_distinguish;
 
-use super::layout::Layout;
-use super::scene::{Part, Scene, Shown};
-use super::words::{client, long, of_clients};
-use crate::report::number_of;
-use crate::report::page::{Exhibit, cells, legend, sentence, table};
-use crate::report::svg::Drawing;
-use crate::report::words::{count, plural};
+use super::content::{DiagramContent, OperationBox, OperationRole};
+use super::layout::WitnessLayout;
+use super::short_text::{client_name, processes_to_clients, truncate_long};
+use crate::report::formatting::{format_count, plural};
+use crate::report::operation_number;
+use crate::report::page::{ViolationFigure, html_table, render_legend, text_cells, to_sentence};
+use crate::report::svg::SvgDrawing;
 
 /// Combines the diagram with its explanation, legend and operations table.
-pub(super) fn exhibit(
+pub(super) fn build_figure(
     history: &History,
-    witness: &Witness,
-    scene: &Scene<'_>,
-    layout: &Layout,
-    drawing: Drawing,
-) -> Exhibit {
-    let title = format!("{} {}", key_name(witness), witness.verb());
+    witness: &LinearizabilityWitness,
+    content: &DiagramContent<'_>,
+    layout: &WitnessLayout,
+    drawing: SvgDrawing,
+) -> ViolationFigure {
+    let title = format!("{} {}", subject_name(witness), witness.verb());
     let facts = std::iter::once(&witness.sentence).chain(&witness.because);
-    Exhibit {
+    ViolationFigure {
         heading: title.clone(),
         title,
-        why: facts.map(|fact| sentence(&of_clients(history, fact))).collect(),
+        explanation: facts.map(|fact| to_sentence(&processes_to_clients(history, fact))).collect(),
         drawing,
-        signs: html! {
-            (signs(scene))
+        legend: html! {
+            (diagram_legend(content))
             p.note.push { "Scroll sideways to see the whole diagram." }
-            p.note { (note(layout)) }
+            p.note { (reading_note(layout)) }
         },
         evidence: html! {
             h3 { (operations_title(witness)) }
-            (operations(history, scene))
+            (operations_table(history, content))
         },
     }
 }
 
-fn key_name(witness: &Witness) -> String {
+fn subject_name(witness: &LinearizabilityWitness) -> String {
     match witness.subject() {
-        (noun, Some(name)) => format!("{noun} {}", long(name)),
+        (noun, Some(name)) => format!("{noun} {}", truncate_long(name)),
         (noun, None) => format!("the {noun}"),
     }
 }
 
-fn signs(scene: &Scene<'_>) -> Markup {
-    let has = |part: Part| scene.shown.iter().any(|shown| shown.part == part);
-    let open = scene.shown.iter().any(|shown| shown.operation.outcome == Outcome::Unknown);
-    let refused = scene.shown.iter().any(|shown| shown.operation.outcome == Outcome::Fail);
-    let zone = scene.conflict.as_ref().is_some_and(|conflict| conflict.zone_ns.is_some());
-    legend(&[
-        (!scene.order.is_empty(), "● linearization point"),
-        (has(Part::Impossible), "✕ this operation cannot be linearized"),
+fn diagram_legend(content: &DiagramContent<'_>) -> Markup {
+    let has = |role: OperationRole| content.boxes.iter().any(|op_box| op_box.role == role);
+    let has_indeterminate =
+        content.boxes.iter().any(|op_box| op_box.operation.outcome == Outcome::Unknown);
+    let has_failed = content.boxes.iter().any(|op_box| op_box.operation.outcome == Outcome::Fail);
+    let has_gap = content.conflict.as_ref().is_some_and(|conflict| conflict.gap_ns.is_some());
+    render_legend(&[
+        (!content.order.is_empty(), "● linearization point"),
+        (has(OperationRole::Impossible), "✕ this operation cannot be linearized"),
         (
-            zone,
+            has_gap,
             "shaded: the gap between one operation's response and another's invocation, which \
              forces the order that causes the violation",
         ),
-        (has(Part::Proof), "blue: part of the counterexample"),
-        (has(Part::Context), "grey: other operations on the same object"),
-        (open, "dashed ▸ outcome unknown: may take effect at any later time"),
-        (refused, "dotted ■ failed: had no effect"),
-        (!scene.faults.is_empty(), "tinted: an active fault"),
+        (has(OperationRole::Witness), "blue: part of the counterexample"),
+        (has(OperationRole::Context), "grey: other operations on the same object"),
+        (has_indeterminate, "dashed ▸ outcome unknown: may take effect at any later time"),
+        (has_failed, "dotted ■ failed: had no effect"),
+        (!content.faults.is_empty(), "tinted: an active fault"),
     ])
 }
 
-fn note(layout: &Layout) -> String {
+fn reading_note(layout: &WitnessLayout) -> String {
     let mut text =
         "Order and overlap are exact. Distances are not to scale; the axis shows the real times."
             .to_owned();
-    if layout.hidden > 0 {
+    if layout.n_hidden > 0 {
         text += &format!(
             " {} on this object in the same interval {} not shown.",
-            plural(layout.hidden, "operation"),
-            if layout.hidden == 1 { "is" } else { "are" }
+            plural(layout.n_hidden, "operation"),
+            if layout.n_hidden == 1 { "is" } else { "are" }
         );
     }
     text
 }
 
-fn operations_title(witness: &Witness) -> String {
+fn operations_title(witness: &LinearizabilityWitness) -> String {
     match witness.operations.len() {
         1 => "The operation in the counterexample".to_owned(),
-        operations => format!("The {} operations in the counterexample", count(operations as u64)),
+        operations => {
+            format!("The {} operations in the counterexample", format_count(operations as u64))
+        }
     }
 }
 
-fn operations(history: &History, scene: &Scene<'_>) -> Markup {
-    let proof: Vec<&Shown<'_>> =
-        scene.shown.iter().filter(|shown| shown.part != Part::Context).collect();
-    let times_ns: Vec<u64> = proof
+fn operations_table(history: &History, content: &DiagramContent<'_>) -> Markup {
+    let witness_boxes: Vec<&OperationBox<'_>> =
+        content.boxes.iter().filter(|op_box| op_box.role != OperationRole::Context).collect();
+    let times_ns: Vec<u64> = witness_boxes
         .iter()
-        .flat_map(|shown| [Some(shown.operation.invoked_ns), shown.operation.returned_ns()])
+        .flat_map(|op_box| [Some(op_box.operation.invoked_ns), op_box.operation.returned_ns()])
         .flatten()
         .collect();
-    let digits = digits_of(&times_ns);
-    let rows = proof.into_iter().map(|shown| {
-        let operation = shown.operation;
+    let digits = digits_to_distinguish(&times_ns);
+    let rows = witness_boxes.into_iter().map(|op_box| {
+        let operation = op_box.operation;
         let returned = operation
             .returned_ns()
-            .map_or_else(|| "unknown".to_owned(), |time_ns| history.moment(time_ns, digits));
+            .map_or_else(|| "unknown".to_owned(), |time_ns| history.format_time(time_ns, digits));
         let lines = match operation.complete_line() {
             Some(line) => format!("{}, {line}", operation.invoke_line()),
             None => operation.invoke_line().to_string(),
         };
         let texts = [
-            count(number_of(history, operation)),
-            history.moment(operation.invoked_ns, digits),
+            format_count(operation_number(history, operation)),
+            history.format_time(operation.invoked_ns, digits),
             returned,
-            client(history, operation.process),
-            history.node(operation).map_or_else(|| "-".to_owned(), long),
-            if shown.part == Part::Impossible {
-                format!("✕ {}", shown.label)
+            client_name(history, operation.process),
+            history.node(operation).map_or_else(|| "-".to_owned(), truncate_long),
+            if op_box.role == OperationRole::Impossible {
+                format!("✕ {}", op_box.label)
             } else {
-                shown.label.clone()
+                op_box.label.clone()
             },
-            shown.full.as_deref().map_or_else(|| "-".to_owned(), long),
+            op_box.full_value.as_deref().map_or_else(|| "-".to_owned(), truncate_long),
             lines,
         ];
-        (cells(texts), shown.part == Part::Impossible)
+        (text_cells(texts), op_box.role == OperationRole::Impossible)
     });
     let titles =
         ["number", "invoked", "returned", "client", "node", "operation", "value", "history lines"];
-    table(titles, rows)
+    html_table(titles, rows)
 }

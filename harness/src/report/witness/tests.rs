@@ -1,24 +1,30 @@
 //! Tests of the witness picture for registers, including histories with hostile text.
 
+mod fixture;
 mod models;
-mod story;
 
 use base64::Engine;
 use sha2::{Digest, Sha256};
 use squall_checker::history::History;
-use squall_checker::linearizability::{Witness, check, first_violation};
+use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
 
 use crate::report::page::{STYLE, STYLE_HASH};
-use crate::results::Picture;
-use story::Story;
+use crate::results::DiagramFiles;
+use fixture::WitnessFixture;
 
-fn picture(story: &Story) -> Picture {
-    let history = History::read(story.text().as_bytes()).unwrap();
+fn render_picture(fixture: &WitnessFixture) -> DiagramFiles {
+    let history = History::read(fixture.to_jsonl().as_bytes()).unwrap();
     let results = check(&history);
     let violation = first_violation(&results).expect("the story breaks the rule");
-    let witness = Witness::of(&history, violation).expect("a violation has a witness");
-    let picture = Picture::of(&history, &witness).expect("the witness is of this history");
-    assert_eq!(Picture::of(&history, &witness).as_ref(), Some(&picture), "a pure function");
+    let witness = LinearizabilityWitness::from_key_result(&history, violation)
+        .expect("a violation has a witness");
+    let picture =
+        DiagramFiles::from_witness(&history, &witness).expect("the witness is of this history");
+    assert_eq!(
+        DiagramFiles::from_witness(&history, &witness).as_ref(),
+        Some(&picture),
+        "a pure function"
+    );
     assert_well_formed(&picture.svg);
     assert_well_formed(picture.html.trim_start_matches("<!doctype html>\n"));
     assert!(
@@ -31,8 +37,8 @@ fn picture(story: &Story) -> Picture {
 }
 
 /// Returns the SVG up to its `<style>` element, so that colour changes do not affect snapshots.
-fn drawn(story: &Story) -> String {
-    let svg = picture(story).svg;
+fn unstyled_svg(fixture: &WitnessFixture) -> String {
+    let svg = render_picture(fixture).svg;
     svg[..svg.find("<style>").expect("the picture has its style")].to_owned()
 }
 
@@ -54,12 +60,12 @@ fn assert_well_formed(markup: &str) {
 
 #[test]
 fn a_stale_read_with_its_context_fault_and_pause() {
-    insta::assert_snapshot!(drawn(&Story::stale_read("k3")));
+    insta::assert_snapshot!(unstyled_svg(&WitnessFixture::stale_read("k3")));
 }
 
 #[test]
-fn the_page_around_it() {
-    let html = picture(&Story::stale_read("k3")).html;
+fn the_html_page_around_the_picture() {
+    let html = render_picture(&WitnessFixture::stale_read("k3")).html;
     let (before, rest) = html.split_once("<style>").unwrap();
     let (_, rest) = rest.split_once("</style>").unwrap();
     let (middle, rest) = rest.split_once("<svg").unwrap();
@@ -69,60 +75,60 @@ fn the_page_around_it() {
 
 #[test]
 fn a_value_nobody_wrote() {
-    let mut story = Story::new();
-    story.write(1, "k", "17", 10, Some(20));
-    story.read(2, "k", "99", 30, 40);
-    insta::assert_snapshot!(drawn(&story));
+    let mut fixture = WitnessFixture::new();
+    fixture.write(1, "k", "17", 10, Some(20));
+    fixture.read(2, "k", "99", 30, 40);
+    insta::assert_snapshot!(unstyled_svg(&fixture));
 }
 
 #[test]
 fn a_read_of_a_refused_write() {
-    let mut story = Story::new();
-    story.refused(1, "k", "17", 10, 20);
-    story.read(2, "k", "17", 30, 40);
-    let svg = drawn(&story);
+    let mut fixture = WitnessFixture::new();
+    fixture.failed_write(1, "k", "17", 10, 20);
+    fixture.read(2, "k", "17", 30, 40);
+    let svg = unstyled_svg(&fixture);
     assert!(svg.contains("write 17 failed") && svg.contains("write 17, failed"), "{svg}");
 }
 
 #[test]
 fn a_read_from_the_future() {
-    let mut story = Story::new();
-    story.read(2, "k", "17", 10, 20);
-    story.write(1, "k", "17", 50, Some(60));
-    assert!(drawn(&story).contains("not written until 30.0 ms later"));
+    let mut fixture = WitnessFixture::new();
+    fixture.read(2, "k", "17", 10, 20);
+    fixture.write(1, "k", "17", 50, Some(60));
+    assert!(unstyled_svg(&fixture).contains("not written until 30.0 ms later"));
 }
 
 #[test]
-fn new_then_old() {
-    let mut story = Story::new();
-    story.write(1, "k", "17", 0, Some(5));
-    story.write(2, "k", "18", 10, None);
-    story.read(3, "k", "18", 20, 30);
-    story.read(4, "k", "17", 40, 50);
-    let svg = drawn(&story);
+fn a_read_of_an_old_value_after_a_read_of_a_new_one() {
+    let mut fixture = WitnessFixture::new();
+    fixture.write(1, "k", "17", 0, Some(5));
+    fixture.write(2, "k", "18", 10, None);
+    fixture.read(3, "k", "18", 20, 30);
+    fixture.read(4, "k", "17", 40, 50);
+    let svg = unstyled_svg(&fixture);
     assert!(svg.contains("18 was read 10.0 ms earlier"), "{svg}");
     assert!(svg.contains("write 18, unknown") && svg.contains("class=\"arrow\""), "{svg}");
 }
 
 #[test]
 fn a_write_lost_at_once() {
-    let mut story = Story::new();
-    story.write(1, "k", "17", 0, Some(5));
-    story.read(4, "k", "null", 40, 50);
-    assert!(drawn(&story).contains("17 was acknowledged 35.0 ms earlier"));
+    let mut fixture = WitnessFixture::new();
+    fixture.write(1, "k", "17", 0, Some(5));
+    fixture.read(4, "k", "null", 40, 50);
+    assert!(unstyled_svg(&fixture).contains("17 was acknowledged 35.0 ms earlier"));
 }
 
 #[test]
 fn hostile_text_stays_text() {
     let hostile =
         "k\"></script></style></svg><img src=x onerror=alert(1)>'&\u{202e}\u{0}\u{1b}\u{ffff}\r\n";
-    let mut story = Story::stale_read(hostile);
-    story.header["run"] = hostile.into();
-    story.header["system"] = hostile.into();
+    let mut fixture = WitnessFixture::stale_read(hostile);
+    fixture.header["run"] = hostile.into();
+    fixture.header["system"] = hostile.into();
     let text = serde_json::to_string(hostile).unwrap();
-    story.write(90, hostile, &text, 61_990, Some(62_300));
-    story.read(91, hostile, &text, 62_301, 62_400);
-    let Picture { svg, html } = picture(&story);
+    fixture.write(90, hostile, &text, 61_990, Some(62_300));
+    fixture.read(91, hostile, &text, 62_301, 62_400);
+    let DiagramFiles { svg, html } = render_picture(&fixture);
     for markup in [&svg, &html] {
         assert!(!markup.contains("<img") && !markup.contains("<script"), "{markup}");
         assert!(!markup.contains(['\u{202e}', '\u{0}', '\u{1b}', '\u{ffff}', '\r']));
@@ -134,12 +140,12 @@ fn hostile_text_stays_text() {
 #[test]
 fn keys_and_values_of_ten_kilobytes_are_cut() {
     let long = "東".repeat(3_400);
-    let mut story = Story::new();
+    let mut fixture = WitnessFixture::new();
     let value = |digit: char| format!("\"{long}{digit}\"");
-    story.write(1, &long, &value('1'), 0, Some(5));
-    story.write(2, &long, &value('2'), 10, Some(15));
-    story.read(3, &long, &value('1'), 20, 25);
-    let svg = drawn(&story);
+    fixture.write(1, &long, &value('1'), 0, Some(5));
+    fixture.write(2, &long, &value('2'), 10, Some(15));
+    fixture.read(3, &long, &value('1'), 20, 25);
+    let svg = unstyled_svg(&fixture);
     assert!(svg.len() < 20_000, "{} bytes", svg.len());
     assert!(
         svg.contains("東1\"".replace('"', "&quot;").as_str()),
@@ -149,7 +155,7 @@ fn keys_and_values_of_ten_kilobytes_are_cut() {
 
 #[test]
 fn the_page_runs_nothing_and_fetches_nothing() {
-    let html = picture(&Story::stale_read("k3")).html;
+    let html = render_picture(&WitnessFixture::stale_read("k3")).html;
     for forbidden in [
         " style=",
         " on",
@@ -176,27 +182,29 @@ fn the_page_runs_nothing_and_fetches_nothing() {
 fn the_policy_allows_the_style_of_the_page() {
     let hash = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(STYLE.as_bytes()));
     assert_eq!(STYLE_HASH, hash, "write the right side into report/page.rs");
-    assert!(picture(&Story::stale_read("k3")).html.contains(&format!("sha256-{hash}'")));
+    assert!(
+        render_picture(&WitnessFixture::stale_read("k3")).html.contains(&format!("sha256-{hash}'"))
+    );
 }
 
 #[test]
 #[ignore = "a very large input"]
 fn two_hundred_thousand_operations_make_no_larger_picture() {
-    let mut story = Story::stale_read("k3");
+    let mut fixture = WitnessFixture::stale_read("k3");
     for turn in 0..100_000_u64 {
         let value = (1_000 + turn).to_string();
-        story.write(turn % 40 + 100, "k3", &value, 70_000 + 2 * turn, Some(70_001 + 2 * turn));
-        story.read(turn % 40 + 200, "k9", "null", 70_000 + 2 * turn, 70_001 + 2 * turn);
+        fixture.write(turn % 40 + 100, "k3", &value, 70_000 + 2 * turn, Some(70_001 + 2 * turn));
+        fixture.read(turn % 40 + 200, "k9", "null", 70_000 + 2 * turn, 70_001 + 2 * turn);
     }
-    let Picture { svg, html } = picture(&story);
+    let DiagramFiles { svg, html } = render_picture(&fixture);
     assert!(svg.len() < 30_000 && html.len() < 40_000, "{} and {} bytes", svg.len(), html.len());
 }
 
 #[test]
-fn a_crowd_around_the_violation_stays_within_bounds() {
-    let mut story = Story::stale_read("k3");
+fn many_concurrent_operations_do_not_make_the_picture_too_large() {
+    let mut fixture = WitnessFixture::stale_read("k3");
     for process in 0..3_000 {
-        story.write(
+        fixture.write(
             1_000 + process,
             "k3",
             &(10_000 + process).to_string(),
@@ -204,7 +212,7 @@ fn a_crowd_around_the_violation_stays_within_bounds() {
             None,
         );
     }
-    let svg = drawn(&story);
+    let svg = unstyled_svg(&fixture);
     assert!(svg.matches("<g id=\"op").count() <= 40);
     assert!(svg.contains("omitted"), "what is not drawn is said");
 }

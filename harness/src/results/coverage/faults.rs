@@ -4,37 +4,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use squall_checker::judge::timeline::{Injection, Timeline};
+use squall_checker::check::timeline::{InjectionRecord, Timeline};
 use squall_checker::sorting::{self, LightSort as _};
 
 /// The faults of a run that were applied.
-pub(super) struct Faults<'a> {
-    all: Vec<&'a Injection>,
+pub(super) struct AppliedFaults<'a> {
+    all: Vec<&'a InjectionRecord>,
     /// Ids of the faults that were active during the violation.
-    scene: Vec<u64>,
+    during_violation: Vec<u64>,
 }
 
 /// A fault whose effect a probe confirmed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Hit<'a> {
+pub(super) struct EffectiveFault<'a> {
     pub(super) at_ns: u64,
     pub(super) kind: &'a str,
-    pub(super) victims: Vec<&'a str>,
+    pub(super) targets: Vec<&'a str>,
     /// Whether the fault was active during the violation.
-    pub(super) is_of_scene: bool,
+    pub(super) is_during_violation: bool,
 }
 
-impl<'a> Faults<'a> {
+impl<'a> AppliedFaults<'a> {
     /// `violation_ns` is the interval of the violation, if there was one.
-    pub(super) fn of(timeline: &'a Timeline, broke_ns: Option<(u64, u64)>) -> Faults<'a> {
+    pub(super) fn new(
+        timeline: &'a Timeline,
+        violation_ns: Option<(u64, u64)>,
+    ) -> AppliedFaults<'a> {
         let all = timeline.injected().filter(|fault| fault.applied_ns.is_some());
-        let all: Vec<&Injection> = all.collect();
-        let scene = broke_ns.map_or_else(Vec::new, |broke_ns| scene(&all, broke_ns));
-        Faults { all, scene }
+        let all: Vec<&InjectionRecord> = all.collect();
+        let during_violation =
+            violation_ns.map_or_else(Vec::new, |violation_ns| faults_during(&all, violation_ns));
+        AppliedFaults { all, during_violation }
     }
 
     /// Counts the faults that took effect, by kind.
-    pub(super) fn effective(&self) -> BTreeMap<String, u32> {
+    pub(super) fn count_effective(&self) -> BTreeMap<String, u32> {
         let mut counts = BTreeMap::new();
         for fault in self.all.iter().filter(|fault| fault.bit == Some(true)) {
             *counts.entry(fault.kind.clone()).or_default() += 1;
@@ -43,28 +47,29 @@ impl<'a> Faults<'a> {
     }
 
     /// Returns the fault kinds active at `at_ns`, joined as in `kill+partition`.
-    pub(super) fn in_force(&self, at_ns: u64) -> String {
-        let is_in_force = |fault: &&&Injection| {
+    pub(super) fn active_kinds(&self, at_ns: u64) -> String {
+        let is_active = |fault: &&&InjectionRecord| {
             fault.applied_ns.is_some_and(|applied_ns| applied_ns <= at_ns)
                 && fault.heal_asked_ns.is_none_or(|healed_ns| at_ns < healed_ns)
         };
-        let kinds: BTreeSet<&str> =
-            sorting::set(self.all.iter().filter(is_in_force).map(|fault| fault.kind.as_str()));
+        let kinds: BTreeSet<&str> = sorting::collect_set(
+            self.all.iter().filter(is_active).map(|fault| fault.kind.as_str()),
+        );
         kinds.into_iter().collect::<Vec<_>>().join("+")
     }
 
     /// Returns the faults that took effect, in chronological order.
-    pub(super) fn hits(&self) -> Vec<Hit<'a>> {
+    pub(super) fn effective(&self) -> Vec<EffectiveFault<'a>> {
         let took_effect = self.all.iter().filter(|fault| fault.bit == Some(true));
         let hits = took_effect.filter_map(|fault| {
-            Some(Hit {
+            Some(EffectiveFault {
                 at_ns: fault.applied_ns?,
                 kind: fault.kind.as_str(),
-                victims: victims(fault.resolved.as_ref()?),
-                is_of_scene: self.scene.contains(&fault.id),
+                targets: target_nodes(fault.resolved.as_ref()?),
+                is_during_violation: self.during_violation.contains(&fault.id),
             })
         });
-        let mut hits: Vec<Hit<'a>> = hits.collect();
+        let mut hits: Vec<EffectiveFault<'a>> = hits.collect();
         hits.light_sort();
         hits
     }
@@ -72,22 +77,22 @@ impl<'a> Faults<'a> {
 
 /// Returns the ids of the effective faults active in the interval or, if none, of the last one
 /// before it.
-fn scene(all: &[&Injection], (from_ns, to_ns): (u64, u64)) -> Vec<u64> {
-    let healed_ns = |fault: &Injection| fault.heal_asked_ns.unwrap_or(u64::MAX);
-    let before = |fault: &&&Injection| {
+fn faults_during(all: &[&InjectionRecord], (from_ns, to_ns): (u64, u64)) -> Vec<u64> {
+    let healed_ns = |fault: &InjectionRecord| fault.heal_asked_ns.unwrap_or(u64::MAX);
+    let before = |fault: &&&InjectionRecord| {
         fault.bit == Some(true) && fault.applied_ns.is_some_and(|applied_ns| applied_ns <= to_ns)
     };
-    let in_force = all.iter().filter(before).filter(|fault| healed_ns(fault) >= from_ns);
-    let in_force: Vec<u64> = in_force.map(|fault| fault.id).collect();
-    if in_force.is_empty() {
+    let active = all.iter().filter(before).filter(|fault| healed_ns(fault) >= from_ns);
+    let active: Vec<u64> = active.map(|fault| fault.id).collect();
+    if active.is_empty() {
         let last = all.iter().filter(before).max_by_key(|fault| healed_ns(fault));
         return last.map(|fault| fault.id).into_iter().collect();
     }
-    in_force
+    active
 }
 
 /// Returns the nodes that a fault names or, for a partition, the nodes with the most cut links.
-fn victims(resolved: &Value) -> Vec<&str> {
+fn target_nodes(resolved: &Value) -> Vec<&str> {
     let resolved = &resolved["resolved"];
     let named = resolved["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let named: Vec<&str> = named.collect();
@@ -100,6 +105,6 @@ fn victims(resolved: &Value) -> Vec<&str> {
             *cuts.entry(name).or_default() += 1;
         }
     }
-    let most = cuts.values().max().copied().unwrap_or_default();
-    cuts.into_iter().filter(|(_, count)| *count == most).map(|(name, _)| name).collect()
+    let max_cuts = cuts.values().max().copied().unwrap_or_default();
+    cuts.into_iter().filter(|(_, count)| *count == max_cuts).map(|(name, _)| name).collect()
 }

@@ -9,28 +9,28 @@
 //! Source: evidence-fuzzing §7, 6 (ModelFuzz): the number of such states in a run doubled when a
 //! gap in the client was fixed, so the count shows what a run did not try.
 
+mod events;
 mod faults;
 mod quorum;
 mod raft;
 #[cfg(test)]
 mod tests;
-mod told;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
+use squall_checker::check::timeline::Timeline;
 use squall_checker::history::History;
-use squall_checker::judge::timeline::Timeline;
-use squall_node::sim::TraceLog;
+use squall_node::sim::SimTraceLog;
 
-use self::faults::Faults;
-use self::told::{Event, Told};
-use crate::results::RunFolder;
+use self::events::{CoverageEvent, TimedCoverageEvent};
+use self::faults::AppliedFaults;
+use crate::results::RunDirectory;
 
 /// The faults and abstract states that one run, or several together, reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Coverage {
+pub(crate) struct RunCoverage {
     /// Number of faults that took effect, by kind.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) faults: BTreeMap<String, u32>,
@@ -46,69 +46,75 @@ pub(crate) struct Coverage {
     pub(crate) scene: BTreeSet<String>,
 }
 
-impl Coverage {
+impl RunCoverage {
     /// Computes the coverage of a simulated run. `violation_ns` is the interval of its violation,
     /// if any.
-    pub(crate) fn of_simulated(
+    pub(crate) fn from_simulation(
         history: &History,
-        logs: &[TraceLog],
-        broke_ns: Option<(u64, u64)>,
-    ) -> Coverage {
-        let mut all = Vec::new();
+        logs: &[SimTraceLog],
+        violation_ns: Option<(u64, u64)>,
+    ) -> RunCoverage {
+        let mut events = Vec::new();
         for (node, log) in logs.iter().enumerate() {
-            all.extend(log.entries().iter().filter_map(|entry| told::of_entry(node, entry)));
+            events.extend(
+                log.entries().iter().filter_map(|entry| events::from_trace_entry(node, entry)),
+            );
         }
         let names: Vec<&str> = logs.iter().map(|log| log.node().as_ref()).collect();
-        of(history, &names, all, broke_ns)
+        compute_coverage(history, &names, events, violation_ns)
     }
 
     /// Computes the coverage of a run of real processes. Without traces, only the faults count.
-    pub(crate) fn of_run(
-        folder: &RunFolder,
+    pub(crate) fn from_run(
+        run_dir: &RunDirectory,
         history: &History,
-        broke_ns: Option<(u64, u64)>,
-    ) -> Coverage {
+        violation_ns: Option<(u64, u64)>,
+    ) -> RunCoverage {
         let header = history.header.as_ref();
         let origin_ns = header.map_or(0, |header| header.clock.origin_ns);
         let nodes = header.iter().flat_map(|header| header.nodes.iter().chain(&header.spares));
         let nodes: Vec<&str> = nodes.map(String::as_str).collect();
-        let mut all = Vec::new();
+        let mut events = Vec::new();
         for (number, name) in nodes.iter().enumerate() {
             // Third-party stores write no trace, and neither does a spare node that never joined.
-            if let Ok(file) = folder.node(name).open_trace() {
-                all.extend(told::of_lines(number, BufReader::new(file), origin_ns));
+            if let Ok(file) = run_dir.node(name).open_trace() {
+                events.extend(events::parse_trace(number, BufReader::new(file), origin_ns));
             }
         }
-        of(history, &nodes, all, broke_ns)
+        compute_coverage(history, &nodes, events, violation_ns)
     }
 }
 
-fn of(
+fn compute_coverage(
     history: &History,
     nodes: &[&str],
-    mut all: Vec<Told>,
-    broke_ns: Option<(u64, u64)>,
-) -> Coverage {
-    let timeline = Timeline::of(history);
-    let faults = Faults::of(&timeline, broke_ns);
+    mut events: Vec<TimedCoverageEvent>,
+    violation_ns: Option<(u64, u64)>,
+) -> RunCoverage {
+    let timeline = Timeline::from_history(history);
+    let faults = AppliedFaults::new(&timeline, violation_ns);
     for exit in &timeline.exits {
         if let Some(node) = nodes.iter().position(|name| **name == *exit.node) {
-            all.push(Told { at_ns: exit.time_ns, node, event: Event::Exit });
+            events.push(TimedCoverageEvent {
+                at_ns: exit.time_ns,
+                node,
+                event: CoverageEvent::Exit,
+            });
         }
     }
     // The sort is stable, so events with equal times stay in node order.
-    all.sort_by_key(|told| told.at_ns);
-    let mut coverage = Coverage { faults: faults.effective(), ..Coverage::default() };
-    if all.iter().any(|told| matches!(told.event, Event::Role { .. })) {
-        raft::walk(&all, nodes, &faults, &mut coverage);
+    events.sort_by_key(|timed| timed.at_ns);
+    let mut coverage = RunCoverage { faults: faults.count_effective(), ..RunCoverage::default() };
+    if events.iter().any(|timed| matches!(timed.event, CoverageEvent::Role { .. })) {
+        raft::record_states(&events, nodes, &faults, &mut coverage);
     } else {
-        quorum::walk(&all, nodes, &faults, &mut coverage);
+        quorum::record_states(&events, nodes, &faults, &mut coverage);
     }
     coverage
 }
 
 /// Returns a short id for an abstract state or other text: its FNV-1a hash, stable across versions.
-pub(crate) fn name(state: &str) -> String {
+pub(crate) fn short_hash(state: &str) -> String {
     let hash = state
         .bytes()
         .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
@@ -132,8 +138,8 @@ pub(crate) fn describe_rare(state: &str) -> &str {
 /// Returns the names of the rare states that runs of `system` can reach.
 pub(crate) fn rare_states(system: &str) -> &'static [&'static str] {
     match system {
-        "raft" => raft::RARE,
-        "quorum" => quorum::RARE,
+        "raft" => raft::RARE_STATES,
+        "quorum" => quorum::RARE_STATES,
         _ => &[],
     }
 }

@@ -5,24 +5,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use squall_checker::history::event::{Event, EventType};
+use squall_checker::history::event::{EventType, HistoryEvent};
 use squall_workloads::{
-    Argument, BoxFuture, Ended, ErrorNote, Function, Operation, Outcome, Request, Requests, Retry,
-    Seen, Stamp, StoreClient, Turn,
+    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
+    OperationArgument, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
+    StoreClient, StoreRequest,
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::{ClientReport, Driver, Seat, Settings, drive};
+use super::{ClientDriver, ClientIndex, ClientReport, DriverSettings, drive};
 use crate::run::record::Recorder;
-use crate::run::record::test_support::{events, recorder};
+use crate::run::record::test_support::{read_events, temp_recorder};
 
 /// The scripted client's behaviour for one operation.
 #[derive(Clone, Copy)]
-enum Act {
+enum ScriptedAction {
     Succeed,
     Refuse,
-    Lose,
+    LoseConnection,
     Hang,
     BeUnreachable,
     NeverConnect,
@@ -30,29 +31,29 @@ enum Act {
 
 /// A mock client that follows its script and then always succeeds.
 #[derive(Default)]
-struct Scripted {
-    script: VecDeque<Act>,
-    act: Option<Act>,
+struct ScriptedClient {
+    script: VecDeque<ScriptedAction>,
+    action: Option<ScriptedAction>,
     performed: Arc<AtomicU64>,
     abandoned: Arc<AtomicU64>,
     /// Idempotency keys passed to `prepare`, in order.
     stamps: Arc<Mutex<Vec<u64>>>,
 }
 
-impl StoreClient for Scripted {
+impl StoreClient for ScriptedClient {
     fn prepare<'a>(
         &'a mut self,
-        _request: &'a Request,
-        stamp: Stamp,
+        _request: &'a StoreRequest,
+        stamp: IdempotencyKey,
         _deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         self.stamps.lock().expect("no holder panics").push(stamp.0);
-        let act = self.script.pop_front().unwrap_or(Act::Succeed);
-        self.act = Some(act);
+        let action = self.script.pop_front().unwrap_or(ScriptedAction::Succeed);
+        self.action = Some(action);
         Box::pin(async move {
-            match act {
-                Act::BeUnreachable => Err(ErrorNote::new("unreachable", "refused")),
-                Act::NeverConnect => std::future::pending().await,
+            match action {
+                ScriptedAction::BeUnreachable => Err(OperationError::new("unreachable", "refused")),
+                ScriptedAction::NeverConnect => std::future::pending().await,
                 _ => Ok(()),
             }
         })
@@ -60,17 +61,21 @@ impl StoreClient for Scripted {
 
     fn perform<'a>(
         &'a mut self,
-        _request: &'a Request,
+        _request: &'a StoreRequest,
         _deadline: Duration,
-    ) -> BoxFuture<'a, Ended> {
+    ) -> BoxFuture<'a, RequestResult> {
         self.performed.fetch_add(1, Ordering::Relaxed);
-        let act = self.act.expect("it was prepared");
+        let action = self.action.expect("it was prepared");
         Box::pin(async move {
-            let outcome = match act {
-                Act::Refuse => Outcome::Failed(ErrorNote::new("no-quorum", "")),
-                Act::Lose => Outcome::Unknown(ErrorNote::new("connection", "reset")),
-                Act::Hang => std::future::pending().await,
-                _ => Outcome::Ok(Seen::Nothing),
+            let outcome = match action {
+                ScriptedAction::Refuse => {
+                    ClientOutcome::Failed(OperationError::new("no-quorum", ""))
+                }
+                ScriptedAction::LoseConnection => {
+                    ClientOutcome::Unknown(OperationError::new("connection", "reset"))
+                }
+                ScriptedAction::Hang => std::future::pending().await,
+                _ => ClientOutcome::Ok(ObservedValue::Nothing),
             };
             (outcome, Vec::new())
         })
@@ -86,21 +91,30 @@ impl StoreClient for Scripted {
 }
 
 /// A generator that yields a fixed list of steps.
-struct Listed(VecDeque<Turn>);
+struct FixedRequests(VecDeque<RequestStep>);
 
-impl Requests for Listed {
-    fn next(&mut self, _now_ns: u64, _last: Option<&Outcome>) -> Turn {
-        self.0.pop_front().unwrap_or(Turn::Done)
+impl RequestGenerator for FixedRequests {
+    fn next(&mut self, _now_ns: u64, _last: Option<&ClientOutcome>) -> RequestStep {
+        self.0.pop_front().unwrap_or(RequestStep::Done)
     }
 }
 
-fn driver(recorder: &Recorder, client: Scripted) -> Driver {
-    driver_that(Retry::None, recorder, client)
+fn new_driver(recorder: &Recorder, client: ScriptedClient) -> ClientDriver {
+    driver_with_retry(RetryPolicy::None, recorder, client)
 }
 
-fn driver_that(retry: Retry, recorder: &Recorder, client: Scripted) -> Driver {
-    let settings = Settings { retry, operation_timeout: Duration::from_millis(30), seed: 7 };
-    Driver::new(Box::new(client), recorder.handle(), Seat { number: 2, of: 10 }, settings)
+fn driver_with_retry(
+    retry: RetryPolicy,
+    recorder: &Recorder,
+    client: ScriptedClient,
+) -> ClientDriver {
+    let settings = DriverSettings { retry, operation_timeout: Duration::from_millis(30), seed: 7 };
+    ClientDriver::new(
+        Box::new(client),
+        recorder.handle(),
+        ClientIndex { number: 2, of: 10 },
+        settings,
+    )
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -111,20 +125,25 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// Runs `operations` on a scripted client. Returns the report and the recorded lines.
-fn run(script: &[Act], operations: Vec<Operation>) -> (ClientReport, Vec<String>) {
-    let (folder, recorder) = recorder();
-    let client = Scripted { script: script.iter().copied().collect(), ..Scripted::default() };
-    let generator = Listed(operations.into_iter().map(|it| Turn::Ask(it.into())).collect());
-    let (_go_on, stop) = watch::channel(false);
-    let driver = driver(&recorder, client);
+fn run_script(
+    script: &[ScriptedAction],
+    operations: Vec<ClientOperation>,
+) -> (ClientReport, Vec<String>) {
+    let (dir, recorder) = temp_recorder();
+    let client =
+        ScriptedClient { script: script.iter().copied().collect(), ..ScriptedClient::default() };
+    let generator =
+        FixedRequests(operations.into_iter().map(|it| RequestStep::Ask(it.into())).collect());
+    let (_stopper, stop) = watch::channel(false);
+    let driver = new_driver(&recorder, client);
     let report = runtime().block_on(drive(driver, Box::new(generator), 0, stop));
     recorder.close().expect("the file can be written");
-    (report, lines(&folder))
+    (report, recorded_lines(&dir))
 }
 
 /// Returns each history line in the form `process type error-kind`.
-fn lines(folder: &TempDir) -> Vec<String> {
-    let line = |event: Event| {
+fn recorded_lines(dir: &TempDir) -> Vec<String> {
+    let line = |event: HistoryEvent| {
         let kind = match event.kind {
             EventType::Invoke => "invoke",
             EventType::Ok => "ok",
@@ -139,15 +158,21 @@ fn lines(folder: &TempDir) -> Vec<String> {
             .to_owned();
         format!("{} {kind} {error}", event.process).trim_end().to_owned()
     };
-    events(folder).into_iter().map(line).collect()
+    read_events(dir).into_iter().map(line).collect()
 }
 
 #[test]
 fn a_write_without_a_reply_ends_its_process() {
-    for (act, error) in [(Act::Hang, "timeout"), (Act::Lose, "connection")] {
-        let (report, lines) = run(
-            &[act, act, Act::Succeed],
-            vec![Operation::write("k", 1), Operation::write("k", 2), Operation::write("k", 3)],
+    for (action, error) in
+        [(ScriptedAction::Hang, "timeout"), (ScriptedAction::LoseConnection, "connection")]
+    {
+        let (report, lines) = run_script(
+            &[action, action, ScriptedAction::Succeed],
+            vec![
+                ClientOperation::write("k", 1),
+                ClientOperation::write("k", 2),
+                ClientOperation::write("k", 3),
+            ],
         );
         let info = |process: u64| format!("{process} info {error}");
         assert_eq!(lines, ["2 invoke", &info(2), "12 invoke", &info(12), "22 invoke", "22 ok"]);
@@ -158,9 +183,13 @@ fn a_write_without_a_reply_ends_its_process() {
 
 #[test]
 fn a_read_without_a_reply_certainly_changed_nothing() {
-    for (act, error) in [(Act::Hang, "timeout"), (Act::Lose, "connection")] {
-        let (report, lines) =
-            run(&[act, Act::Succeed], vec![Operation::read("k"), Operation::read("k")]);
+    for (action, error) in
+        [(ScriptedAction::Hang, "timeout"), (ScriptedAction::LoseConnection, "connection")]
+    {
+        let (report, lines) = run_script(
+            &[action, ScriptedAction::Succeed],
+            vec![ClientOperation::read("k"), ClientOperation::read("k")],
+        );
         assert_eq!(
             lines,
             [
@@ -181,7 +210,10 @@ fn a_read_without_a_reply_certainly_changed_nothing() {
 
 #[test]
 fn a_refused_operation_keeps_process_and_connection() {
-    let (report, lines) = run(&[Act::Refuse], vec![Operation::write("k", 1), Operation::read("k")]);
+    let (report, lines) = run_script(
+        &[ScriptedAction::Refuse],
+        vec![ClientOperation::write("k", 1), ClientOperation::read("k")],
+    );
     assert_eq!(lines, ["2 invoke", "2 fail no-quorum", "2 invoke", "2 ok"]);
     assert_eq!(
         (report.failed, report.unreachable, report.reconnects, report.written.len()),
@@ -191,72 +223,84 @@ fn a_refused_operation_keeps_process_and_connection() {
 }
 
 #[test]
-fn what_could_not_be_sent_did_not_happen() {
-    for act in [Act::BeUnreachable, Act::NeverConnect] {
-        let (folder, recorder) = recorder();
-        let client = Scripted { script: [act].into(), ..Scripted::default() };
+fn an_operation_that_was_never_sent_is_recorded_as_failed() {
+    for action in [ScriptedAction::BeUnreachable, ScriptedAction::NeverConnect] {
+        let (dir, recorder) = temp_recorder();
+        let client = ScriptedClient { script: [action].into(), ..ScriptedClient::default() };
         let (performed, abandoned) = (Arc::clone(&client.performed), Arc::clone(&client.abandoned));
-        let mut driver = driver(&recorder, client);
+        let mut driver = new_driver(&recorder, client);
         let outcome = runtime()
-            .block_on(driver.attempt(&Operation::write("k", 1).into()))
+            .block_on(driver.attempt(&ClientOperation::write("k", 1).into()))
             .expect("the recorder is there");
         assert!(
-            matches!(&outcome, Outcome::Failed(note) if note.kind == "unreachable"),
+            matches!(&outcome, ClientOutcome::Failed(note) if note.kind == "unreachable"),
             "{outcome:?}"
         );
         assert_eq!((performed.load(Ordering::Relaxed), abandoned.load(Ordering::Relaxed)), (0, 1));
         assert_eq!((driver.report().failed, driver.report().unreachable), (1, 1));
         recorder.close().expect("the file can be written");
-        assert_eq!(lines(&folder), ["2 invoke", "2 fail unreachable"]);
+        assert_eq!(recorded_lines(&dir), ["2 invoke", "2 fail unreachable"]);
     }
 }
 
 /// Signals the client loop to stop at its first wait, and returns how long the loop ran.
-fn run_until_stopped(client: Scripted, steps: Vec<Turn>, operation_timeout: Duration) -> Duration {
-    let (_folder, recorder) = recorder();
-    let settings = Settings { retry: Retry::None, operation_timeout, seed: 7 };
-    let driver =
-        Driver::new(Box::new(client), recorder.handle(), Seat { number: 0, of: 10 }, settings);
+fn run_until_stopped(
+    client: ScriptedClient,
+    steps: Vec<RequestStep>,
+    operation_timeout: Duration,
+) -> Duration {
+    let (_dir, recorder) = temp_recorder();
+    let settings = DriverSettings { retry: RetryPolicy::None, operation_timeout, seed: 7 };
+    let driver = ClientDriver::new(
+        Box::new(client),
+        recorder.handle(),
+        ClientIndex { number: 0, of: 10 },
+        settings,
+    );
     let (stopper, stop) = watch::channel(false);
-    let began = Instant::now();
+    let start = Instant::now();
     runtime().block_on(async {
-        let load = tokio::spawn(drive(driver, Box::new(Listed(steps.into())), 0, stop));
+        let load = tokio::spawn(drive(driver, Box::new(FixedRequests(steps.into())), 0, stop));
         // The runtime has one thread, so yielding lets the client run until it has to wait.
         tokio::task::yield_now().await;
         stopper.send(true).expect("the client listens");
         let ended = tokio::time::timeout(Duration::from_secs(60), load).await;
         ended.expect("the client stops").expect("the client does not panic");
     });
-    began.elapsed()
+    start.elapsed()
 }
 
 /// Only the stop signal can end these waits, because their deadline is a day away.
 #[test]
 fn stops_at_once_while_it_waits() {
     let a_day = Duration::from_secs(86_400);
-    run_until_stopped(Scripted::default(), vec![Turn::WaitUntil(u64::MAX)], a_day);
-    let connecting = Scripted { script: [Act::NeverConnect].into(), ..Scripted::default() };
-    run_until_stopped(connecting, vec![Turn::Ask(Operation::read("k").into())], a_day);
+    run_until_stopped(ScriptedClient::default(), vec![RequestStep::WaitUntil(u64::MAX)], a_day);
+    let connecting = ScriptedClient {
+        script: [ScriptedAction::NeverConnect].into(),
+        ..ScriptedClient::default()
+    };
+    run_until_stopped(connecting, vec![RequestStep::Ask(ClientOperation::read("k").into())], a_day);
 }
 
 #[test]
 fn an_operation_in_flight_keeps_its_deadline() {
-    let hanging = Scripted { script: [Act::Hang].into(), ..Scripted::default() };
+    let hanging =
+        ScriptedClient { script: [ScriptedAction::Hang].into(), ..ScriptedClient::default() };
     let performed = Arc::clone(&hanging.performed);
     let deadline = Duration::from_millis(500);
-    let steps = vec![Turn::Ask(Operation::write("k", 1).into()); 3];
+    let steps = vec![RequestStep::Ask(ClientOperation::write("k", 1).into()); 3];
     assert!(run_until_stopped(hanging, steps, deadline) >= deadline);
     assert_eq!(performed.load(Ordering::Relaxed), 1, "no further operation begins");
 }
 
 #[test]
-fn ends_when_nobody_can_stop_it_any_more() {
-    let (_folder, recorder) = recorder();
+fn ends_when_the_stop_channel_is_closed() {
+    let (_dir, recorder) = temp_recorder();
     let (stopper, stop) = watch::channel(false);
     drop(stopper);
     let report = runtime().block_on(drive(
-        driver(&recorder, Scripted::default()),
-        Box::new(Listed([].into())),
+        new_driver(&recorder, ScriptedClient::default()),
+        Box::new(FixedRequests([].into())),
         0,
         stop,
     ));
@@ -264,12 +308,13 @@ fn ends_when_nobody_can_stop_it_any_more() {
 }
 
 #[test]
-fn ends_when_nothing_is_recorded_any_more() {
-    let (_folder, recorder) = recorder();
-    let driver = driver(&recorder, Scripted::default());
+fn ends_when_the_recorder_is_closed() {
+    let (_dir, recorder) = temp_recorder();
+    let driver = new_driver(&recorder, ScriptedClient::default());
     recorder.close().expect("the file can be written");
-    let (_go_on, stop) = watch::channel(false);
-    let endless = Listed(vec![Turn::Ask(Operation::read("k").into()); 5].into());
+    let (_stopper, stop) = watch::channel(false);
+    let endless =
+        FixedRequests(vec![RequestStep::Ask(ClientOperation::read("k").into()); 5].into());
     let report = runtime().block_on(drive(driver, Box::new(endless), 0, stop));
     assert_eq!(report.operations(), 0);
 }
@@ -277,50 +322,52 @@ fn ends_when_nothing_is_recorded_any_more() {
 /// Performs two updates on a client that follows `script`. Returns the recorded lines, the
 /// idempotency keys and the report.
 fn run_with_retries(
-    retry: Retry,
-    change: fn(i64) -> Operation,
-    script: &[Act],
+    retry: RetryPolicy,
+    update: fn(i64) -> ClientOperation,
+    script: &[ScriptedAction],
 ) -> (Vec<String>, Vec<u64>, ClientReport) {
-    let (folder, recorder) = recorder();
-    let client = Scripted { script: script.iter().copied().collect(), ..Scripted::default() };
+    let (dir, recorder) = temp_recorder();
+    let client =
+        ScriptedClient { script: script.iter().copied().collect(), ..ScriptedClient::default() };
     let stamps = Arc::clone(&client.stamps);
-    let mut driver = driver_that(retry, &recorder, client);
+    let mut driver = driver_with_retry(retry, &recorder, client);
     let report = runtime().block_on(async move {
         for value in 1..=2 {
-            driver.attempt(&change(value).into()).await.expect("the recorder is there");
+            driver.attempt(&update(value).into()).await.expect("the recorder is there");
         }
         driver.report().clone()
     });
     recorder.close().expect("the file can be written");
     let stamps = stamps.lock().expect("no holder panics").clone();
-    (lines(&folder), stamps, report)
+    (recorded_lines(&dir), stamps, report)
 }
 
-fn write(value: i64) -> Operation {
-    Operation::write("k", value)
+fn write(value: i64) -> ClientOperation {
+    ClientOperation::write("k", value)
 }
 
-fn increment(_: i64) -> Operation {
-    Operation::new(Function::Increment, "k", Argument::Value(1))
+fn increment(_: i64) -> ClientOperation {
+    ClientOperation::new(ClientFunction::Increment, "k", OperationArgument::Value(1))
 }
 
-const LOST_ONCE: [Act; 3] = [Act::Refuse, Act::Lose, Act::Succeed];
+const LOST_ONCE: [ScriptedAction; 3] =
+    [ScriptedAction::Refuse, ScriptedAction::LoseConnection, ScriptedAction::Succeed];
 
 #[test]
 fn attempts_under_one_idempotency_key_are_one_operation_in_the_history() {
-    let (lines, stamps, report) = run_with_retries(Retry::Idempotent, write, &LOST_ONCE);
+    let (lines, stamps, report) = run_with_retries(RetryPolicy::Idempotent, write, &LOST_ONCE);
     assert_eq!(lines, ["2 invoke", "2 ok", "2 invoke", "2 ok"]);
     assert_eq!(stamps, [1, 1, 1, 2], "the store can know it again");
     assert_eq!((report.ok, report.succeeded_after_retry), (2, 1));
 
-    let (lines, stamps, report) = run_with_retries(Retry::None, write, &LOST_ONCE);
+    let (lines, stamps, report) = run_with_retries(RetryPolicy::None, write, &LOST_ONCE);
     assert_eq!(lines, ["2 invoke", "2 fail no-quorum", "2 invoke", "2 info connection"]);
     assert_eq!((stamps, report.succeeded_after_retry), (vec![1, 2], 0));
 }
 
 #[test]
 fn a_write_that_is_sent_again_without_a_key_is_another_operation() {
-    let (lines, stamps, report) = run_with_retries(Retry::Blind, write, &LOST_ONCE);
+    let (lines, stamps, report) = run_with_retries(RetryPolicy::Blind, write, &LOST_ONCE);
     let attempts = ["2 invoke", "2 fail no-quorum", "2 invoke", "2 info connection"];
     assert_eq!(lines[..4], attempts, "the second may still arrive");
     assert_eq!(lines[4..], ["12 invoke", "12 ok", "12 invoke", "12 ok"]);
@@ -330,22 +377,30 @@ fn a_write_that_is_sent_again_without_a_key_is_another_operation() {
 
 #[test]
 fn an_increment_is_one_operation_however_often_it_is_sent() {
-    let (lines, stamps, _) = run_with_retries(Retry::Blind, increment, &LOST_ONCE);
+    let (lines, stamps, _) = run_with_retries(RetryPolicy::Blind, increment, &LOST_ONCE);
     assert_eq!(lines, ["2 invoke", "2 ok", "2 invoke", "2 ok"]);
     assert_eq!(stamps, [1, 2, 3, 4]);
 }
 
 #[test]
 fn an_operation_that_may_have_happened_never_ends_as_failed() {
-    let script = [Act::Lose, Act::Refuse, Act::BeUnreachable, Act::Refuse, Act::Refuse];
+    let script = [
+        ScriptedAction::LoseConnection,
+        ScriptedAction::Refuse,
+        ScriptedAction::BeUnreachable,
+        ScriptedAction::Refuse,
+        ScriptedAction::Refuse,
+    ];
     // Operations with an idempotency key are retried more often, so they need a longer script.
-    let long: Vec<Act> = (0..30).map(|n| if n == 0 { Act::Lose } else { Act::Refuse }).collect();
-    for (retry, script) in [(Retry::Blind, &script[..]), (Retry::Idempotent, &long)] {
+    let long: Vec<ScriptedAction> = (0..30)
+        .map(|n| if n == 0 { ScriptedAction::LoseConnection } else { ScriptedAction::Refuse })
+        .collect();
+    for (retry, script) in [(RetryPolicy::Blind, &script[..]), (RetryPolicy::Idempotent, &long)] {
         let (lines, _, report) = run_with_retries(retry, increment, script);
         assert_eq!(lines[..2], ["2 invoke", "2 info connection"]);
         assert_eq!((report.unknown, report.written.len()), (1, 1));
     }
-    let (lines, _, report) = run_with_retries(Retry::Blind, write, &script);
+    let (lines, _, report) = run_with_retries(RetryPolicy::Blind, write, &script);
     assert_eq!(lines[..4], ["2 invoke", "2 info connection", "12 invoke", "12 fail no-quorum"]);
     assert_eq!((report.unknown, report.written.len()), (1, 1), "of the write as a whole");
 }

@@ -14,30 +14,30 @@ const TAIL_LINES: usize = 10;
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The last lines of a log, the oldest first.
-pub(super) type Tail = VecDeque<String>;
+pub(super) type LogTail = VecDeque<String>;
 
 /// Copies a node's output to its log and passes each line to `on_line`. Lines are stamped with the
 /// run's clock, because a skewed node's own timestamps cannot be correlated.
 pub(super) async fn pump_log(
-    from: impl AsyncRead + Unpin,
+    output: impl AsyncRead + Unpin,
     log: PathBuf,
-    tail: Arc<Mutex<Tail>>,
+    tail: Arc<Mutex<LogTail>>,
     clock: RunClock,
-    hear: impl Fn(&[u8]),
+    on_line: impl Fn(&[u8]),
 ) {
     let Ok(mut file) = tokio::fs::OpenOptions::new().create(true).append(true).open(&log).await
     else {
         return;
     };
-    let mut from = BufReader::new(from);
+    let mut output = BufReader::new(output);
     let mut line = Vec::new();
     loop {
         line.clear();
-        match (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
+        match (&mut output).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
             Ok(0) | Err(_) => return,
             Ok(_) => {}
         }
-        hear(line.trim_ascii_end());
+        on_line(line.trim_ascii_end());
         let text = String::from_utf8_lossy(&line);
         let stamped = format!("{:>12.6} {}\n", clock.now_ns() as f64 / 1e9, text.trim_end());
         {

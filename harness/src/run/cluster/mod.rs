@@ -2,14 +2,14 @@
 //!
 //! Every exit of a node process is recorded, together with whether a fault explains it.
 
-mod listener;
-mod listens;
 mod log;
+mod log_scanner;
+mod node_state;
 mod power;
 mod process;
 mod ready;
-mod record;
-mod serves;
+mod serving_program;
+mod sockets;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,34 +18,34 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, Result};
 use litemap::LiteMap;
-use squall_nemeses::Target;
-use squall_nemeses::disk::Disk;
-use squall_nemeses::limits::{Groups, NodeGroup};
+use squall_nemeses::TargetNode;
+use squall_nemeses::disk::SimulatedDisk;
+use squall_nemeses::limits::{NodeCgroup, RunCgroups};
 use tokio::sync::watch;
 
-pub(crate) use self::listener::Alarm;
-use self::listener::Listener;
-use self::log::Tail;
-pub(crate) use self::process::is_full;
-use self::record::Record;
-use crate::plan::upgrade::Versions;
-use crate::results::RunFolder;
-use crate::run::clocks::Clocks;
+use self::log::LogTail;
+pub(crate) use self::log_scanner::LogAlarm;
+use self::log_scanner::LogScanner;
+use self::node_state::ClusterNodeState;
+pub(crate) use self::process::is_disk_full;
+use crate::plan::upgrade::NodeVersions;
+use crate::results::RunDirectory;
+use crate::run::clocks::NodeClocks;
 use crate::run::record::{RecorderHandle, RunClock};
-use crate::sandbox::Star;
-use crate::sandbox::disks::Disks;
-use crate::sandbox::place::NodeCommand;
-use crate::systems::{Joining, Member, NodeFiles, Peers, System};
+use crate::sandbox::SandboxNetwork;
+use crate::sandbox::disks::NodeDisks;
+use crate::sandbox::launch::NodeCommandLine;
+use crate::systems::{JoinMode, Member, NodeFiles, Peers, System};
 
 /// All nodes of the cluster under test: the initial members, and spare nodes that membership faults
 /// can add and remove.
-pub struct Cluster {
+pub struct NodeCluster {
     system: Arc<dyn System>,
     /// The initial members, followed by the spare nodes.
     nodes: Vec<Member>,
     n_members: usize,
-    places: LiteMap<String, Place>,
-    disks: Option<Disks>,
+    slots: LiteMap<String, NodeSlot>,
+    disks: Option<NodeDisks>,
     /// Set to an error message when one of the harness's own processes fails.
     failure: watch::Sender<Option<String>>,
     /// Whether a node has exited although no fault explains it.
@@ -53,29 +53,29 @@ pub struct Cluster {
     /// Total number of node starts so far.
     n_starts: AtomicU64,
     /// The nodes' adjustable clocks, if the run has clock faults.
-    clocks: Option<Clocks>,
+    clocks: Option<NodeClocks>,
     history: RecorderHandle,
     clock: RunClock,
     /// Which program version each node runs, if the run includes an upgrade.
-    versions: OnceLock<Versions>,
+    versions: OnceLock<NodeVersions>,
     /// Scans the nodes' logs, if the cluster file has log rules.
-    listener: OnceLock<Listener>,
+    log_scanner: OnceLock<LogScanner>,
 }
 
 /// A node's sandbox resources, files and runtime state.
-struct Place {
+struct NodeSlot {
     namespace: PathBuf,
     interface: String,
-    folder: PathBuf,
-    run_folder: PathBuf,
+    dir: PathBuf,
+    run_dir: PathBuf,
     files: NodeFiles,
     log: PathBuf,
-    tail: Arc<Mutex<Tail>>,
-    group: NodeGroup,
-    record: Mutex<Record>,
+    tail: Arc<Mutex<LogTail>>,
+    group: NodeCgroup,
+    state: Mutex<ClusterNodeState>,
 }
 
-impl Cluster {
+impl NodeCluster {
     /// Creates the nodes' directories and cgroups, but starts no node. The first `n_members` nodes
     /// are members and the rest are spares. If `gate` is set, triggers can hold a node there.
     ///
@@ -83,38 +83,38 @@ impl Cluster {
     /// If a directory cannot be created.
     pub fn new(
         system: Arc<dyn System>,
-        (star, n_members): (&Star, usize),
-        folder: &RunFolder,
-        (groups, disks, gate): (&Groups, Option<Disks>, Option<&'static str>),
-        clocks: Option<Clocks>,
+        (star, n_members): (&SandboxNetwork, usize),
+        run_dir: &RunDirectory,
+        (groups, disks, gate): (&RunCgroups, Option<NodeDisks>, Option<&'static str>),
+        clocks: Option<NodeClocks>,
         history: RecorderHandle,
         clock: RunClock,
-    ) -> Result<Arc<Cluster>> {
+    ) -> Result<Arc<NodeCluster>> {
         let mut nodes = Vec::new();
-        let mut places = LiteMap::new();
+        let mut slots = LiteMap::new();
         for node in &star.nodes {
-            let paths = folder.node(&node.id);
+            let paths = run_dir.node(&node.id);
             paths.create()?;
             let member = Member { id: node.id.clone(), address: node.address };
-            let place = Place {
+            let slot = NodeSlot {
                 namespace: node.namespace.clone(),
                 interface: node.interface.clone(),
-                folder: paths.root().to_owned(),
-                run_folder: folder.root().to_owned(),
+                dir: paths.root().to_owned(),
+                run_dir: run_dir.root().to_owned(),
                 files: NodeFiles { data: paths.data(), trace: paths.trace(), gate },
                 log: paths.log(),
                 tail: Arc::default(),
-                group: NodeGroup::create(groups, &node.id)?,
-                record: Mutex::default(),
+                group: NodeCgroup::create(groups, &node.id)?,
+                state: Mutex::default(),
             };
-            places.insert(node.id.clone(), place);
+            slots.insert(node.id.clone(), slot);
             nodes.push(member);
         }
-        let cluster = Arc::new(Cluster {
+        let cluster = Arc::new(NodeCluster {
             system,
             n_members: n_members.min(nodes.len()),
             nodes,
-            places,
+            slots,
             disks,
             failure: watch::Sender::new(None),
             has_crashed: watch::Sender::new(false),
@@ -123,17 +123,17 @@ impl Cluster {
             history,
             clock,
             versions: OnceLock::new(),
-            listener: OnceLock::new(),
+            log_scanner: OnceLock::new(),
         });
-        if cluster.system.joining() == Joining::Announced {
+        if cluster.system.joining() == JoinMode::Announced {
             cluster
                 .spares()
                 .iter()
-                .for_each(|spare| cluster.record(&spare.id, |node| node.has_left()));
+                .for_each(|spare| cluster.with_state(&spare.id, |node| node.mark_removed()));
         }
         for member in &cluster.nodes {
-            let command = cluster.command(member);
-            let path = folder.node(&member.id).command();
+            let command = cluster.start_command(member);
+            let path = run_dir.node(&member.id).command();
             std::fs::write(&path, command.line() + "\n")
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
@@ -162,7 +162,7 @@ impl Cluster {
 
     /// Returns whether a node is not running because it is not a member.
     pub(crate) fn has_departed(&self, node: &str) -> bool {
-        let may_be_out = self.is_spare(node) || self.record(node, |node| node.is_out());
+        let may_be_out = self.is_spare(node) || self.with_state(node, |node| node.is_out());
         may_be_out && !self.is_running(node)
     }
 
@@ -173,55 +173,63 @@ impl Cluster {
 
     /// Returns whether a node has ever run, and therefore has data.
     pub fn has_run(&self, node: &str) -> bool {
-        self.record(node, |node| node.has_run)
+        self.with_state(node, |node| node.has_run)
     }
 
     /// Calls `f` on a node's state while holding its lock, so `f` must not query the same node.
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub(crate) fn record<T>(&self, node: &str, work: impl FnOnce(&mut Record) -> T) -> T {
-        work(&mut self.place(node).record.lock().expect("no holder of this lock panics"))
+    pub(crate) fn with_state<T>(
+        &self,
+        node: &str,
+        f: impl FnOnce(&mut ClusterNodeState) -> T,
+    ) -> T {
+        f(&mut self.slot(node).state.lock().expect("no holder of this lock panics"))
     }
 
-    fn place(&self, node: &str) -> &Place {
-        self.places.get(node).expect("plans name nodes of their cluster")
+    fn slot(&self, node: &str) -> &NodeSlot {
+        self.slots.get(node).expect("plans name nodes of their cluster")
     }
 
     /// Returns the names of the nodes that are outside the cluster.
-    pub(crate) fn out(&self) -> BTreeSet<String> {
-        self.names_of(self.nodes(), Record::is_out)
+    pub(crate) fn non_members(&self) -> BTreeSet<String> {
+        self.names_where(self.nodes(), ClusterNodeState::is_out)
     }
 
     /// Returns the initial members that a fault has ever asked to leave.
-    pub(crate) fn touched_members(&self) -> BTreeSet<String> {
-        self.names_of(self.members(), Record::is_touched)
+    pub(crate) fn members_asked_to_leave(&self) -> BTreeSet<String> {
+        self.names_where(self.members(), ClusterNodeState::was_targeted)
     }
 
     /// Returns the spare nodes that a fault has ever asked to join.
-    pub(crate) fn touched_spares(&self) -> BTreeSet<String> {
-        self.names_of(self.spares(), Record::is_touched)
+    pub(crate) fn spares_asked_to_join(&self) -> BTreeSet<String> {
+        self.names_where(self.spares(), ClusterNodeState::was_targeted)
     }
 
-    fn names_of(&self, nodes: &[Member], is: impl Fn(&Record) -> bool) -> BTreeSet<String> {
+    fn names_where(
+        &self,
+        nodes: &[Member],
+        predicate: impl Fn(&ClusterNodeState) -> bool,
+    ) -> BTreeSet<String> {
         let names = nodes.iter().map(|node| &node.id);
-        names.filter(|node| self.record(node, |record| is(record))).cloned().collect()
+        names.filter(|node| self.with_state(node, |state| predicate(state))).cloned().collect()
     }
 
     /// Records that an announced node has started serving. If `may_exit` is set, another fault may
     /// still make it exit.
-    pub fn has_entered(&self, node: &str, may_end: bool) {
-        self.record(node, |node| node.has_entered());
-        if !may_end {
+    pub fn mark_joined(&self, node: &str, may_exit: bool) {
+        self.with_state(node, |node| node.mark_joined());
+        if !may_exit {
             self.expect_no_exit(node);
         }
     }
 
-    fn command(&self, member: &Member) -> NodeCommand {
-        let entry = self.record(&member.id, |node| node.entry().cloned());
+    fn start_command(&self, member: &Member) -> NodeCommandLine {
+        let entry = self.with_state(&member.id, |node| node.last_join().cloned());
         let peers =
             Peers { founders: self.members(), spares: self.spares(), entry: entry.as_ref() };
-        let files = &self.places[&member.id].files;
+        let files = &self.slots[&member.id].files;
         let Some(versions) = self.versions.get() else {
             return self.system.command(member, peers, files);
         };
@@ -229,18 +237,18 @@ impl Cluster {
             return versions.old.command(member, peers, files);
         }
         let mut command = self.system.command(member, peers, files);
-        command.env.extend(versions.environment());
+        command.env.extend(versions.new_version_env());
         command
     }
 
     /// Makes the nodes start with the old version of an upgrade. Call it before starting any node.
-    pub(crate) fn begin_with(&self, versions: Versions) {
+    pub(crate) fn set_versions(&self, versions: NodeVersions) {
         let is_first = self.versions.set(versions).is_ok();
         debug_assert!(is_first, "a run can have only one upgrade");
     }
 
     /// Returns which program version each node runs, if the run includes an upgrade.
-    pub(crate) fn versions(&self) -> Option<&Versions> {
+    pub(crate) fn versions(&self) -> Option<&NodeVersions> {
         self.versions.get()
     }
 
@@ -250,12 +258,12 @@ impl Cluster {
     }
 
     /// Returns a node's fault-injecting disk, if the run has disk faults.
-    pub fn disk(&self, node: &str) -> Option<&Disk> {
+    pub fn disk(&self, node: &str) -> Option<&SimulatedDisk> {
         self.disks.as_ref()?.disk(node)
     }
 
     /// Returns the nodes' adjustable clocks, if the run has clock faults.
-    pub fn clocks(&self) -> Option<&Clocks> {
+    pub fn clocks(&self) -> Option<&NodeClocks> {
         self.clocks.as_ref()
     }
 
@@ -266,22 +274,22 @@ impl Cluster {
 
     /// Returns whether a node has a process. A paused node counts as running.
     pub fn is_running(&self, node: &str) -> bool {
-        self.places.contains_key(node) && self.record(node, |node| node.process.is_some())
+        self.slots.contains_key(node) && self.with_state(node, |node| node.process.is_some())
     }
 
     /// Returns the details that a fault needs to target a node, including its current pid.
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn target(&self, node: &str) -> Target {
-        let place = self.place(node);
-        Target {
+    pub fn target(&self, node: &str) -> TargetNode {
+        let slot = self.slot(node);
+        TargetNode {
             id: node.to_owned(),
             address: self.member(node).address,
-            namespace: place.namespace.clone(),
-            interface: place.interface.clone(),
-            init_pid: self.record(node, |node| Some(node.process.as_ref()?.init_pid)),
-            data: place.files.data.clone(),
+            namespace: slot.namespace.clone(),
+            interface: slot.interface.clone(),
+            init_pid: self.with_state(node, |node| Some(node.process.as_ref()?.init_pid)),
+            data: slot.files.data.clone(),
         }
     }
 
@@ -289,21 +297,21 @@ impl Cluster {
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn group(&self, node: &str) -> &NodeGroup {
-        &self.place(node).group
+    pub fn group(&self, node: &str) -> &NodeCgroup {
+        &self.slot(node).group
     }
 
     /// Returns the directory in which a node runs.
     ///
     /// # Panics
     /// If there is no such node. Plans are validated beforehand.
-    pub fn folder(&self, node: &str) -> &Path {
-        &self.place(node).folder
+    pub fn node_dir(&self, node: &str) -> &Path {
+        &self.slot(node).dir
     }
 
     /// Returns the last lines of a node's log, oldest first.
     pub fn log_tail(&self, node: &str) -> Vec<String> {
-        self.place(node)
+        self.slot(node)
             .tail
             .lock()
             .expect("no holder of this lock panics")
@@ -323,3 +331,7 @@ impl Cluster {
             .expect("nodes are named by validated plans")
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::NodeCluster as Cluster;

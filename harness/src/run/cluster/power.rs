@@ -2,14 +2,14 @@
 
 use anyhow::{Context, Result};
 use squall_nemeses::disk::LostFile;
-use squall_nemeses::disk::probe::Probe;
+use squall_nemeses::disk::probe::DiskProbe;
 
-use super::Cluster;
+use super::NodeCluster;
 use crate::codec;
 use crate::report::losses::{FILES_MAX, FileLoss, POWER_LOSS, PowerLoss};
 use crate::sandbox::scratch;
 
-impl Cluster {
+impl NodeCluster {
     /// Completes a node's power failure: empties its `/tmp` and `/dev/shm`, and records the files
     /// that lost data.
     ///
@@ -24,7 +24,7 @@ impl Cluster {
             lost_name,
         };
         let scratch =
-            scratch::empty(node).context("cannot clear the node's /tmp and /dev/shm")?.into_iter();
+            scratch::clear(node).context("cannot clear the node's /tmp and /dev/shm")?.into_iter();
         let scratch = scratch.map(|(path, bytes)| (path.to_string_lossy().into_owned(), bytes));
         let loss = PowerLoss {
             node: node.to_owned(),
@@ -32,7 +32,7 @@ impl Cluster {
             scratch: scratch.take(FILES_MAX).collect(),
         };
         if !loss.files.is_empty() || !loss.scratch.is_empty() {
-            self.history.tell(POWER_LOSS.into(), codec::value(&loss));
+            self.history.record_info(POWER_LOSS.into(), codec::to_value(&loss));
         }
         Ok(())
     }
@@ -45,7 +45,7 @@ impl Cluster {
         for member in self.nodes() {
             let target = self.target(&member.id);
             if let Some((init_pid, disk)) = target.init_pid.zip(self.disk(&member.id)) {
-                Probe::open(&member.id, init_pid, &target.data, disk, 0)?.flush()?;
+                DiskProbe::open(&member.id, init_pid, &target.data, disk, 0)?.flush()?;
             }
         }
         Ok(())

@@ -6,34 +6,34 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use squall_checker::history::mark::Finding;
-use squall_nemeses::disk::Disk;
-use squall_nemeses::patience::Patience;
+use squall_checker::history::mark::HarnessFinding;
+use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_nemeses::disk::SimulatedDisk;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 
-use super::Cluster;
+use super::NodeCluster;
 use super::log::pump_log;
-use super::record::Process;
-use crate::patience::within;
-use crate::sandbox::place::{Launch, describe_exit};
-use crate::sandbox::shown::with_surroundings;
+use super::node_state::NodeProcess;
+use crate::deadline::with_deadline;
+use crate::sandbox::exposed::paths_to_expose;
+use crate::sandbox::launch::{LaunchSpec, describe_exit};
 use crate::tasks;
 
 /// Environment variable that gives a built-in node its 1-based position among all node starts of
 /// the run (node/src/lamport.rs).
-const START: &str = "SQUALL_START";
+const START_ENV_VAR: &str = "SQUALL_START";
 
 /// Time allowed for the launcher to report the node's init process. Only a broken sandbox exceeds
 /// it.
-const LAUNCH_BOUND: Duration = Duration::from_secs(30);
+const LAUNCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Free disk space below which the run stops: less than a second of history and traces.
 const FREE_BYTES_MIN: u64 = 1 << 20;
 /// Time allowed for copying the rest of an exited process's log.
-const LOG_BOUND: Duration = Duration::from_millis(500);
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-impl Cluster {
+impl NodeCluster {
     /// Starts a node that is not running.
     ///
     /// # Errors
@@ -43,68 +43,68 @@ impl Cluster {
             bail!("{node} is already running");
         }
         if self.has_run(node) {
-            self.starts_again(node);
+            self.mark_restarting(node);
         }
-        let place = self.place(node);
+        let slot = self.slot(node);
         let member = self.member(node);
-        let mut command = self.command(member);
+        let mut command = self.start_command(member);
         let nth = self.n_starts.fetch_add(1, Ordering::Relaxed) + 1;
         // Nodes that write traces use this number in their event timestamps.
         if self.system.traces() {
-            command.env.insert(START.to_owned(), nth.to_string());
+            command.env.insert(START_ENV_VAR.to_owned(), nth.to_string());
         }
-        let launch = Launch {
+        let launch = LaunchSpec {
             node: node.to_owned(),
-            namespace: place.namespace.clone(),
-            run_folder: place.run_folder.clone(),
-            folder: place.folder.clone(),
-            doors: place.group.doors(),
+            namespace: slot.namespace.clone(),
+            run_folder: slot.run_dir.clone(),
+            folder: slot.dir.clone(),
+            doors: slot.group.procs_files(),
             command,
-            reachable: with_surroundings(self.binaries()),
-            disk: self.disks.as_ref().and_then(|disks| disks.door(node)).cloned(),
-            clock: self.clocks.as_ref().map(|clocks| clocks.of_node(node)),
+            reachable: paths_to_expose(self.binaries()),
+            disk: self.disks.as_ref().and_then(|disks| disks.mount_spec(node)).cloned(),
+            clock: self.clocks.as_ref().map(|clocks| clocks.launch_settings(node)),
         };
         let mut child = Command::from(launch.command()?)
             .spawn()
             .with_context(|| format!("cannot launch {node}"))?;
         let stdout = child.stdout.take().expect("stdout was asked to be a pipe");
         let stderr = child.stderr.take().expect("stderr was asked to be a pipe");
-        let (listening, speaker) = (Arc::clone(self), node.to_owned());
+        let (cluster, node_name) = (Arc::clone(self), node.to_owned());
         let pump = tasks::spawn(pump_log(
             stderr,
-            place.log.clone(),
-            Arc::clone(&place.tail),
+            slot.log.clone(),
+            Arc::clone(&slot.tail),
             self.clock.clone(),
-            move |line| listening.hear(&speaker, line),
+            move |line| cluster.scan_log_line(&node_name, line),
         ));
-        let mut said = BufReader::new(stdout.take(64)).lines();
-        let limit = Patience::with(LAUNCH_BOUND, child.id());
-        let heard = within(&limit, async {
+        let mut output = BufReader::new(stdout.take(64)).lines();
+        let limit = AdaptiveDeadline::for_processes(LAUNCH_TIMEOUT, child.id());
+        let reported = with_deadline(&limit, async {
             let init_pid =
-                said.next_line().await.ok()??.strip_prefix("init ")?.parse::<u32>().ok()?;
-            (said.next_line().await.ok()?? == "started").then_some(init_pid)
+                output.next_line().await.ok()??.strip_prefix("init ")?.parse::<u32>().ok()?;
+            (output.next_line().await.ok()?? == "started").then_some(init_pid)
         });
-        let heard = heard.await;
-        let is_late = heard.is_none();
-        let Some(init_pid) = heard.flatten() else {
+        let reported = reported.await;
+        let is_late = reported.is_none();
+        let Some(init_pid) = reported.flatten() else {
             // A failure before the node's program runs is a harness error, not a bug in the system.
             let _ = child.kill().await;
-            let _ = tokio::time::timeout(LOG_BOUND, pump).await;
+            let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, pump).await;
             let why = match (self.log_tail(node).join("; "), is_late) {
-                (said, false) => said,
-                (said, true) => format!(
-                    "the node did not start within {} s; the machine may be overloaded. {said}",
-                    LAUNCH_BOUND.as_secs()
+                (output, false) => output,
+                (output, true) => format!(
+                    "the node did not start within {} s; the machine may be overloaded. {output}",
+                    LAUNCH_TIMEOUT.as_secs()
                 ),
             };
             bail!("cannot start {node}: {why}");
         };
-        let exit_expected = self.may_rightly_end(node);
+        let exit_expected = self.is_exit_allowed(node);
         // Hold the lock, so that the process is stored before the watcher can remove it on exit.
-        self.record(node, |record| {
-            let watcher = tasks::spawn(Arc::clone(self).watch(node.to_owned(), child, pump));
-            record.has_run = true;
-            record.process = Some(Process { init_pid, exit_expected, departs: false, watcher });
+        self.with_state(node, |state| {
+            let watcher = tasks::spawn(Arc::clone(self).supervise(node.to_owned(), child, pump));
+            state.has_run = true;
+            state.process = Some(NodeProcess { init_pid, exit_expected, departs: false, watcher });
         });
         Ok(())
     }
@@ -117,19 +117,19 @@ impl Cluster {
 
     /// Records that a fault will or may terminate the node's process, so that its exit is no crash.
     pub fn expect_exit(&self, node: &str) {
-        self.change_process(node, |process| process.exit_expected = true);
+        self.update_process(node, |process| process.exit_expected = true);
     }
 
     /// Records that a node is about to be removed from the cluster, which makes some systems exit.
     /// `departs == false` records that it definitely was not removed.
     pub fn expect_departure(&self, node: &str, departs: bool) {
-        self.change_process(node, |process| process.departs = departs);
+        self.update_process(node, |process| process.departs = departs);
     }
 
     /// Records that any membership change requested for a member has completed or never will, so
     /// that the node must keep running.
-    pub fn settle(&self, node: &str) {
-        self.record(node, |node| node.settle());
+    pub fn settle_membership(&self, node: &str) {
+        self.with_state(node, |node| node.settle_membership());
         self.expect_departure(node, false);
         self.expect_no_exit(node);
     }
@@ -137,34 +137,34 @@ impl Cluster {
     /// Records that an exit of the node is a crash again, unless the node is damaged or not a
     /// member.
     pub fn expect_no_exit(&self, node: &str) {
-        let may_end = self.may_rightly_end(node);
-        self.change_process(node, |process| process.exit_expected = may_end);
+        let may_exit = self.is_exit_allowed(node);
+        self.update_process(node, |process| process.exit_expected = may_exit);
     }
 
-    fn change_process(&self, node: &str, change: impl FnOnce(&mut Process)) {
-        self.record(node, |node| node.process.as_mut().map(change));
+    fn update_process(&self, node: &str, change: impl FnOnce(&mut NodeProcess)) {
+        self.with_state(node, |node| node.process.as_mut().map(change));
     }
 
     /// Returns whether the node may exit on its own after any start, because its disk is
     /// permanently damaged or it may not be a member.
-    fn may_rightly_end(&self, node: &str) -> bool {
-        self.is_damaged(node) || self.record(node, |node| node.may_end())
+    fn is_exit_allowed(&self, node: &str) -> bool {
+        self.is_damaged(node) || self.with_state(node, |node| node.may_exit())
     }
 
     /// Returns whether the node's disk is permanently damaged.
     pub(super) fn is_damaged(&self, node: &str) -> bool {
-        self.disk(node).is_some_and(Disk::is_damaged)
+        self.disk(node).is_some_and(SimulatedDisk::is_damaged)
     }
 
     /// Waits until a node's process has exited and the exit is recorded.
     ///
     /// # Errors
     /// If the process is still running after `timeout`.
-    pub async fn wait_gone(&self, node: &str, bound: Duration) -> Result<()> {
-        let limit = Patience::with(bound, self.target(node).init_pid);
+    pub async fn wait_for_exit(&self, node: &str, timeout: Duration) -> Result<()> {
+        let limit = AdaptiveDeadline::for_processes(timeout, self.target(node).init_pid);
         while self.is_running(node) {
             if limit.is_over() {
-                bail!("{node} is still running {} ms after it was killed", bound.as_millis());
+                bail!("{node} is still running {} ms after it was killed", timeout.as_millis());
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -174,48 +174,52 @@ impl Cluster {
     /// Kills every node and waits for the processes to exit. These exits are not recorded as
     /// findings.
     pub async fn stop_all(&self) {
-        self.listen_no_more();
+        self.stop_log_scan();
         // Removing a process from the node's state keeps its exit from being recorded.
-        let stopping: Vec<Process> = self
+        let stopping: Vec<NodeProcess> = self
             .nodes
             .iter()
-            .filter_map(|node| self.record(&node.id, |node| node.process.take()))
+            .filter_map(|node| self.with_state(&node.id, |node| node.process.take()))
             .collect();
-        for Process { init_pid, .. } in &stopping {
+        for NodeProcess { init_pid, .. } in &stopping {
             // Ignore errors: the node may have just exited.
             let _ =
                 squall_nemeses::process::signal(*init_pid, squall_nemeses::process::Signal::Kill);
         }
-        for Process { watcher, .. } in stopping {
+        for NodeProcess { watcher, .. } in stopping {
             let _ = tokio::time::timeout(Duration::from_secs(2), watcher).await;
         }
     }
 
-    async fn watch(self: Arc<Self>, node: String, mut child: Child, pump: JoinHandle<()>) {
+    async fn supervise(self: Arc<Self>, node: String, mut child: Child, pump: JoinHandle<()>) {
         let status = child.wait().await.ok().and_then(|status| status.code());
         // Wait for the end of the log, because the finding includes its tail.
-        let _ = tokio::time::timeout(LOG_BOUND, pump).await;
+        let _ = tokio::time::timeout(LOG_DRAIN_TIMEOUT, pump).await;
         let Some(code) = status else {
             // The launcher passes the node's status on as its exit code. If the launcher itself was
             // killed, the node's status is unknown.
             self.failure.send_replace(Some(format!("the launcher process of {node} was killed")));
-            self.record(&node, |node| node.process = None);
+            self.with_state(&node, |node| node.process = None);
             return;
         };
-        let ended = self.record(&node, |node| {
-            node.end = Some(describe_exit(code));
+        let ended = self.with_state(&node, |node| {
+            node.exit_status = Some(describe_exit(code));
             node.process.take()
         });
         // `stop_all` has removed the process, so this exit is not recorded.
         let Some(ended) = ended else { return };
         // Nodes share the disk with the history. An exit caused by a full disk is not the system's
         // fault.
-        let asked_for = ended.exit_expected || ended.departs;
-        let no_room = !asked_for && is_full(&self.places[&node].run_folder);
-        let expected = asked_for || no_room;
+        let is_requested = ended.exit_expected || ended.departs;
+        let disk_full = !is_requested && is_disk_full(&self.slots[&node].run_dir);
+        let expected = is_requested || disk_full;
         let status = describe_exit(code)
-            + if no_room { ", because the disk that holds the run directory is full" } else { "" };
-        self.history.finding(Finding::Exit {
+            + if disk_full {
+                ", because the disk that holds the run directory is full"
+            } else {
+                ""
+            };
+        self.history.finding(HarnessFinding::Exit {
             log_tail: if expected { Vec::new() } else { self.log_tail(&node) },
             node,
             expected,
@@ -246,7 +250,7 @@ impl Cluster {
 }
 
 /// Returns whether the file system of `dir` has too little free space for the run to continue.
-pub(crate) fn is_full(folder: &Path) -> bool {
-    rustix::fs::statvfs(folder)
+pub(crate) fn is_disk_full(dir: &Path) -> bool {
+    rustix::fs::statvfs(dir)
         .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN)
 }

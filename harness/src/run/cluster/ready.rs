@@ -2,44 +2,49 @@
 
 use std::time::{Duration, Instant};
 
-use squall_checker::history::mark::Finding;
-use squall_nemeses::patience::Patience;
+use squall_checker::history::mark::HarnessFinding;
+use squall_nemeses::deadline::AdaptiveDeadline;
 
-use super::Cluster;
-use crate::report::stdout::note;
+use super::NodeCluster;
+use crate::report::stdout::print_note;
 use crate::systems::NodeStatus;
 
 /// Initial interval between readiness polls: short compared with a node start, long compared with a
 /// request. It grows with the time waited.
-const ASK_PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Maximum interval between readiness polls. Backing off keeps a hung node from occupying a CPU.
-const ASK_PAUSE_MAX: Duration = Duration::from_millis(200);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
 
 /// Delay after which the user is told why a node is not ready yet.
-const TOLD_AFTER: Duration = Duration::from_secs(8);
+const SLOW_START_NOTICE: Duration = Duration::from_secs(8);
 
 /// How long a node may listen on an unreachable address before that counts as a mistake.
-const MISPLACED_AFTER: Duration = Duration::from_secs(5);
+const LISTEN_GRACE: Duration = Duration::from_secs(5);
 
-impl Cluster {
+impl NodeCluster {
     /// Polls a node until it is ready or `timeout` expires.
     ///
     /// # Errors
     /// The node's last status or error message, if it did not become ready.
-    pub async fn ask_ready(&self, node: &str, bound: Duration) -> Result<NodeStatus, String> {
+    pub async fn poll_until_ready(
+        &self,
+        node: &str,
+        timeout: Duration,
+    ) -> Result<NodeStatus, String> {
         let began = Instant::now();
-        let limit = Patience::with(bound, self.target(node).init_pid);
-        let misplaced_after = Patience::with(MISPLACED_AFTER, self.target(node).init_pid);
+        let limit = AdaptiveDeadline::for_processes(timeout, self.target(node).init_pid);
+        let listen_grace =
+            AdaptiveDeadline::for_processes(LISTEN_GRACE, self.target(node).init_pid);
         let member = self.member(node);
-        let mut is_told = self.system.port().is_none();
+        let mut is_reported = self.system.port().is_none();
         loop {
             if !self.is_running(node) {
-                return Err(self.how_it_ended(node));
+                return Err(self.exit_description(node));
             }
-            let said = match self.system.status(member).await {
+            let message = match self.system.status(member).await {
                 Ok(status) if status.ready => {
-                    self.serves(node);
+                    self.mark_serving(node);
                     return Ok(status);
                 }
                 Ok(status) => status.said,
@@ -47,54 +52,60 @@ impl Cluster {
             };
             let waited = began.elapsed();
             // A node may still change its listening address while it starts.
-            let misplaced = if misplaced_after.is_over() { self.misplaced(node) } else { None };
-            let is_for_good = misplaced.as_ref().is_some_and(|found| found.for_good);
-            let why = misplaced.map_or(said, |found| found.why);
-            if is_for_good || limit.is_over() {
+            let mismatch =
+                if listen_grace.is_over() { self.find_listen_mismatch(node) } else { None };
+            let is_permanent = mismatch.as_ref().is_some_and(|found| found.is_permanent);
+            let why = mismatch.map_or(message, |found| found.message);
+            if is_permanent || limit.is_over() {
                 return Err(why);
             }
-            if !is_told && waited > TOLD_AFTER {
-                is_told = true;
-                note(&format!("{node} is not ready yet: {why}"));
+            if !is_reported && waited > SLOW_START_NOTICE {
+                is_reported = true;
+                print_note(&format!("{node} is not ready yet: {why}"));
             }
-            tokio::time::sleep((waited / 50).clamp(ASK_PAUSE, ASK_PAUSE_MAX)).await;
+            tokio::time::sleep((waited / 50).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
     }
 
     /// Polls a node until it is ready or `timeout` expires, and records the result. `phase` is
     /// `start` or `recovery`.
-    pub async fn wait_ready(&self, node: &str, at: &str, bound: Duration) -> Option<NodeStatus> {
+    pub async fn wait_ready(
+        &self,
+        node: &str,
+        phase: &str,
+        timeout: Duration,
+    ) -> Option<NodeStatus> {
         let began = Instant::now();
-        let asked = self.ask_ready(node, bound).await;
-        if asked.is_err() && self.is_damaged(node) && !self.is_running(node) {
+        let result = self.poll_until_ready(node, timeout).await;
+        if result.is_err() && self.is_damaged(node) && !self.is_running(node) {
             return None; // The node may refuse to start on a disk that a fault has damaged.
         }
-        let reason = asked.as_ref().err().cloned();
-        self.history.finding(Finding::Ready {
+        let reason = result.as_ref().err().cloned();
+        self.history.finding(HarnessFinding::Ready {
             node: node.to_owned(),
-            at: at.to_owned(),
-            ok: asked.is_ok(),
+            at: phase.to_owned(),
+            ok: result.is_ok(),
             after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
             log_tail: if reason.is_some() { self.log_tail(node) } else { Vec::new() },
             reason,
         });
-        let status = asked.ok()?;
-        self.saw_incarnation(node, status.incarnation);
+        let status = result.ok()?;
+        self.record_incarnation(node, status.incarnation);
         Some(status)
     }
 
     /// Records a node's incarnation number. Returns `false` if it has not increased, which means
     /// that the process was not restarted. Always returns `true` if the system does not count its
     /// starts.
-    pub fn saw_incarnation(&self, node: &str, incarnation: Option<u64>) -> bool {
+    pub fn record_incarnation(&self, node: &str, incarnation: Option<u64>) -> bool {
         let Some(incarnation) = incarnation else { return true };
-        let before = self.record(node, |node| node.incarnation.replace(incarnation));
-        before.is_none_or(|before| before < incarnation)
+        let previous = self.with_state(node, |node| node.incarnation.replace(incarnation));
+        previous.is_none_or(|previous| previous < incarnation)
     }
 
     /// Describes how the process of a stopped node exited.
-    pub(crate) fn how_it_ended(&self, node: &str) -> String {
-        self.record(node, |node| node.end.clone()).map_or_else(
+    pub(crate) fn exit_description(&self, node: &str) -> String {
+        self.with_state(node, |node| node.exit_status.clone()).map_or_else(
             || "its process is not running".into(),
             |status| format!("its process ended with {status}"),
         )

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use squall_checker::sorting;
-use squall_workloads::Outcome;
+use squall_workloads::ClientOutcome;
 use tokio::time::Instant;
 
 /// Live view of the clients: each client's current key, which faults can target, and operation
 /// counts.
-pub(crate) struct Activity {
+pub(crate) struct ClientActivity {
     keys: Vec<Mutex<Option<Arc<str>>>>,
     completed: AtomicU64,
     succeeded: AtomicU64,
@@ -20,10 +20,10 @@ pub(crate) struct Activity {
     acknowledged_write: Mutex<Option<Instant>>,
 }
 
-impl Activity {
-    pub(crate) fn new(clients: u32) -> Arc<Activity> {
-        Arc::new(Activity {
-            keys: (0..clients).map(|_| Mutex::default()).collect(),
+impl ClientActivity {
+    pub(crate) fn new(n_clients: u32) -> Arc<ClientActivity> {
+        Arc::new(ClientActivity {
+            keys: (0..n_clients).map(|_| Mutex::default()).collect(),
             completed: AtomicU64::new(0),
             succeeded: AtomicU64::new(0),
             has_writes: AtomicBool::new(false),
@@ -32,30 +32,31 @@ impl Activity {
     }
 
     /// Returns the number of completed operations, regardless of outcome.
-    pub(crate) fn completed(&self) -> u64 {
+    pub(crate) fn n_completed(&self) -> u64 {
         self.completed.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn succeeded(&self) -> u64 {
+    pub(crate) fn n_succeeded(&self) -> u64 {
         self.succeeded.load(Ordering::Relaxed)
     }
 
     /// Records that `client` is starting an operation on `key`.
-    pub(crate) fn begin(&self, client: u32, key: &Arc<str>) {
+    pub(crate) fn set_current_key(&self, client: u32, key: &Arc<str>) {
         if let Some(slot) = self.keys.get(client as usize) {
             *slot.lock().expect("no holder of this lock panics") = Some(Arc::clone(key));
         }
     }
 
-    pub(crate) fn complete(&self, outcome: &Outcome) {
-        self.succeeded.fetch_add(u64::from(matches!(outcome, Outcome::Ok(_))), Ordering::Relaxed);
+    pub(crate) fn record_completion(&self, outcome: &ClientOutcome) {
+        self.succeeded
+            .fetch_add(u64::from(matches!(outcome, ClientOutcome::Ok(_))), Ordering::Relaxed);
         self.completed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the outcome of a write attempt. `began` is the start of the write's first attempt.
-    pub(crate) fn complete_write(&self, began: Instant, outcome: &Outcome) {
+    pub(crate) fn record_write(&self, began: Instant, outcome: &ClientOutcome) {
         self.has_writes.store(true, Ordering::Relaxed);
-        if matches!(outcome, Outcome::Ok(_)) {
+        if matches!(outcome, ClientOutcome::Ok(_)) {
             let mut latest = self.acknowledged_write.lock().expect("no holder of this lock panics");
             *latest = (*latest).max(Some(began));
         }
@@ -70,13 +71,13 @@ impl Activity {
 
     /// Returns the key in use at index `pick`, modulo the number of such keys, in alphabetical
     /// order.
-    pub(crate) fn pick(&self, pick: u32) -> Option<Arc<str>> {
-        let keys: BTreeSet<Arc<str>> = sorting::set(
+    pub(crate) fn pick_key(&self, pick: u32) -> Option<Arc<str>> {
+        let keys: BTreeSet<Arc<str>> = sorting::collect_set(
             self.keys
                 .iter()
                 .filter_map(|slot| slot.lock().expect("no holder of this lock panics").clone()),
         );
-        let place = (pick as usize).checked_rem(keys.len())?;
-        keys.into_iter().nth(place)
+        let index = (pick as usize).checked_rem(keys.len())?;
+        keys.into_iter().nth(index)
     }
 }

@@ -7,58 +7,59 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use squall_nemeses::{Capability, Fault, Mechanism, State, World};
+use squall_nemeses::{ActiveFaults, Capability, DesiredState, Fault, FaultMechanism};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{Instrument, info_span};
 
-use super::activity::Activity;
-use super::heal::Course;
-use super::inject::Injected;
-use super::mechanism::{self, Injector, Update};
-use super::membership::Membership;
-use super::network::Network;
-use super::targets::Targets;
-use super::triggers::gate::Watch;
-use super::triggers::{Event, Triggers};
+use super::activity::ClientActivity;
+use super::heal::FaultObservations;
+use super::inject::InjectionOutcome;
+use super::mechanism::{self, Injector, StateUpdate};
+use super::membership::MembershipInjector;
+use super::network::RunNetwork;
+use super::targets::TargetResolver;
+use super::triggers::gate::TriggerWatcher;
+use super::triggers::{FaultTriggers, TriggerEvent};
 use crate::plan::{Injection, Plan};
-use crate::run::cluster::Cluster;
+use crate::run::cluster::NodeCluster;
 use crate::run::record::RecorderHandle;
-use crate::systems::cluster_file::OwnFaults;
+use crate::systems::cluster_file::CustomFaultRunner;
 
 /// Injects and heals faults, and records their stages.
-pub(crate) struct Engine {
+pub(crate) struct FaultEngine {
     /// The active faults and the state that they request.
-    pub(super) world: Arc<Mutex<World>>,
+    pub(super) active_faults: Arc<Mutex<ActiveFaults>>,
     pub(super) mechanisms: Vec<Arc<dyn Injector>>,
-    pub(super) membership: Arc<Membership>,
-    pub(super) targets: Arc<Targets>,
-    triggers: Triggers,
-    network: Arc<Network>,
+    pub(super) membership: Arc<MembershipInjector>,
+    pub(super) targets: Arc<TargetResolver>,
+    triggers: FaultTriggers,
+    network: Arc<RunNetwork>,
     pub(super) history: RecorderHandle,
 }
 
-impl Engine {
+impl FaultEngine {
     /// Creates an engine with no active faults.
     pub(crate) fn new(
-        cluster: &Arc<Cluster>,
-        network: &Arc<Network>,
+        cluster: &Arc<NodeCluster>,
+        network: &Arc<RunNetwork>,
         history: RecorderHandle,
-        activity: &Arc<Activity>,
-        watch: Arc<Watch>,
+        activity: &Arc<ClientActivity>,
+        watch: Arc<TriggerWatcher>,
         plan: &Plan,
-        own: Option<Arc<OwnFaults>>,
-    ) -> Arc<Engine> {
-        let world = Arc::default();
+        custom_faults: Option<Arc<CustomFaultRunner>>,
+    ) -> Arc<FaultEngine> {
+        let active_faults = Arc::default();
         let can_transfer = plan.system.capabilities().contains(&Capability::Transfer);
-        let membership = Membership::new(cluster, &world, can_transfer);
+        let membership = MembershipInjector::new(cluster, &active_faults, can_transfer);
         let topology = plan.topology.clone();
-        let targets = Arc::new(Targets::new(cluster, &membership, activity, topology, &world));
-        Arc::new(Engine {
-            mechanisms: mechanism::all(cluster, network, &membership, own),
-            triggers: Triggers::new(cluster, activity, watch, &targets),
-            world,
+        let targets =
+            Arc::new(TargetResolver::new(cluster, &membership, activity, topology, &active_faults));
+        Arc::new(FaultEngine {
+            mechanisms: mechanism::all_injectors(cluster, network, &membership, custom_faults),
+            triggers: FaultTriggers::new(cluster, activity, watch, &targets),
+            active_faults,
             membership,
             targets,
             network: Arc::clone(network),
@@ -72,29 +73,32 @@ impl Engine {
     ///
     /// # Errors
     /// If a mechanism fails. A fault that has no effect is not an error; its probe records that.
-    pub(crate) async fn play(
+    pub(crate) async fn run_schedule(
         self: &Arc<Self>,
         schedule: &[Injection],
         began: Instant,
         end: Instant,
     ) -> Result<()> {
-        let mut lives = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for (injection, is_last) in with_last_of_kind(schedule) {
-            let last = Last { in_time: end - Duration::from_millis(injection.for_ms), end };
+            let last = LastFaultDeadline {
+                latest_start: end - Duration::from_millis(injection.for_ms),
+                end,
+            };
             let span = info_span!("fault", id = injection.id, kind = injection.fault.kind());
-            let times = Times { began, end, last: is_last.then_some(last) };
-            lives.spawn(Arc::clone(self).live(injection.clone(), times).instrument(span));
+            let times = FaultWindow { began, end, last: is_last.then_some(last) };
+            tasks.spawn(Arc::clone(self).run_fault(injection.clone(), times).instrument(span));
         }
-        while let Some(life) = lives.join_next().await {
-            life.context("the task that runs a fault panicked")??;
+        while let Some(task) = tasks.join_next().await {
+            task.context("the task that runs a fault panicked")??;
         }
         Ok(())
     }
 
     /// Waits until no fault is half injected or half healed, and freezes all faults while the guard
     /// is held. The schedule must no longer be running.
-    pub(crate) async fn stand_still(&self) -> MutexGuard<'_, World> {
-        self.world.lock().await
+    pub(crate) async fn freeze_faults(&self) -> MutexGuard<'_, ActiveFaults> {
+        self.active_faults.lock().await
     }
 
     /// Checks that no fault remains after all were healed, before the final reads. Each heal
@@ -103,100 +107,110 @@ impl Engine {
     /// # Errors
     /// If a fault remains. That is a harness failure, since the system's behaviour could be due to
     /// it.
-    pub(crate) async fn final_check(&self) -> Result<()> {
+    pub(crate) async fn check_no_leftovers(&self) -> Result<()> {
         for mechanism in &self.mechanisms {
-            if let Some(left) = mechanism.find_leftover().await? {
-                bail!("a fault is still in effect after all faults were healed: {left}");
+            if let Some(leftover) = mechanism.find_leftover().await? {
+                bail!("a fault is still in effect after all faults were healed: {leftover}");
             }
         }
         Ok(())
     }
 
     /// Waits for one fault's time and trigger, injects it, holds it and heals it.
-    async fn live(self: Arc<Self>, injection: Injection, times: Times) -> Result<()> {
-        let Times { began, end, last } = times;
-        let lasts = Duration::from_millis(injection.for_ms);
+    async fn run_fault(self: Arc<Self>, injection: Injection, times: FaultWindow) -> Result<()> {
+        let FaultWindow { began, end, last } = times;
+        let duration = Duration::from_millis(injection.for_ms);
         tokio::time::sleep_until(began + Duration::from_millis(injection.at_ms)).await;
         let mut event = match &injection.when {
-            None if injection.asks().leader => {
+            None if injection.required_lookups().leader => {
                 // As with a trigger, wait only while the fault can still last its full duration.
-                self.targets.await_leader(end - lasts).await;
+                self.targets.await_leader(end - duration).await;
                 None
             }
             None => None,
-            Some(when) => match self.triggers.wait_for(when, end - lasts).await {
+            Some(when) => match self.triggers.wait_for(when, end - duration).await {
                 Ok(event) => Some(event),
                 Err(why) => {
                     let why = format!("the fault's trigger ({when}) {why}");
-                    self.skip(&injection, why, Injected::Not);
+                    self.record_skip(&injection, why, InjectionOutcome::Skipped);
                     return Ok(());
                 }
             },
         };
-        if injection.fault.mechanism() == Mechanism::System {
+        if injection.fault.mechanism() == FaultMechanism::System {
             // The nodes must carry out this fault themselves, which a node held at its gate cannot
             // do.
-            event.iter_mut().for_each(Event::free_node);
+            event.iter_mut().for_each(TriggerEvent::release_node);
         }
         // Hold the turn until the heal, so that the nodes of an upgrade restart one at a time.
         let turn = match self.targets.versions() {
-            Some(versions) => versions.turn(&injection.fault).await,
+            Some(versions) => versions.begin_switch(&injection.fault).await,
             None => None,
         };
         let due = Instant::now();
-        self.triggers.announce(&injection.fault);
+        self.triggers.before_injection(&injection.fault);
         let injected = self.inject(&injection, event.as_ref(), (last, end)).await?;
-        if let (Some(turn), Injected::As(..)) = (&turn, &injected) {
+        if let (Some(turn), InjectionOutcome::Active(..)) = (&turn, &injected) {
             turn.change_program();
         }
         // Release the node that the trigger held, so that it runs into the fault.
         let packet = match event {
-            Some(event) => event.let_go().await,
+            Some(event) => event.release().await,
             None => None,
         };
         match injected {
-            Injected::Not => Ok(()),
-            Injected::As(resolved, since, secession) => {
+            InjectionOutcome::Skipped => Ok(()),
+            InjectionOutcome::Active(resolved, since, secession) => {
                 // The fault lasts as long as planned, however long it waited for its target and its
                 // turn. That wait does not extend it past the fault phase, unless it started after
                 // the phase.
                 let until = match last {
-                    Some(_) if since >= end => since + lasts,
-                    _ => (since + lasts).min(end.max(due + lasts)),
+                    Some(_) if since >= end => since + duration,
+                    _ => (since + duration).min(end.max(due + duration)),
                 };
                 let pulses = match injection.fault.pulse() {
                     Some(pulse) => {
-                        Some(self.pulse(injection.id, &resolved.state, pulse, until).await?)
+                        Some(self.run_pulses(injection.id, &resolved.state, pulse, until).await?)
                     }
                     None => None,
                 };
-                self.mechanism_of(&injection.fault)?.hold(&resolved, until).await?;
-                self.heal(&injection, &resolved, Course { pulses, packet, secession }).await
+                self.injector_for(&injection.fault)?.hold(&resolved, until).await?;
+                self.heal(&injection, &resolved, FaultObservations { pulses, packet, secession })
+                    .await
             }
-            Injected::Perhaps => {
-                tokio::time::sleep_until(due + lasts).await;
-                self.undo(injection.id).await
+            InjectionOutcome::Unconfirmed => {
+                tokio::time::sleep_until(due + duration).await;
+                self.revert_unconfirmed(injection.id).await
             }
         }
     }
 
     /// Returns the injector that applies and verifies `fault`.
-    pub(super) fn mechanism_of(&self, fault: &Fault) -> Result<&dyn Injector> {
-        let part = fault.mechanism();
-        let found = self.mechanisms.iter().find(|mechanism| mechanism.parts().contains(&part));
+    pub(super) fn injector_for(&self, fault: &Fault) -> Result<&dyn Injector> {
+        let mechanism_kind = fault.mechanism();
+        let found = self
+            .mechanisms
+            .iter()
+            .find(|mechanism| mechanism.mechanisms().contains(&mechanism_kind));
         found
             .map(AsRef::as_ref)
-            .with_context(|| format!("this run cannot inject faults of type {part:?}"))
+            .with_context(|| format!("this run cannot inject faults of type {mechanism_kind:?}"))
     }
 
     /// Changes the cluster from the state `before` to the state that the active faults request.
     /// Changes that only the system itself can make are not included.
-    pub(super) async fn apply(&self, before: State, world: &World) -> Result<Update> {
+    pub(super) async fn apply_desired_state(
+        &self,
+        before: DesiredState,
+        active_faults: &ActiveFaults,
+    ) -> Result<StateUpdate> {
         // The progress bar shows this count.
-        self.network.faults_in_force.store(world.active().count() as u64, Ordering::Relaxed);
-        let after = world.desired();
-        let change = self.membership.without_departed(after.change_from(&before), &after);
-        let mut update = Update { before, after, change, ..Update::default() };
+        self.network
+            .n_active_faults
+            .store(active_faults.active().count() as u64, Ordering::Relaxed);
+        let after = active_faults.desired();
+        let change = self.membership.without_needless_restarts(after.change_from(&before), &after);
+        let mut update = StateUpdate { before, after, change, ..StateUpdate::default() };
         for mechanism in &self.mechanisms {
             mechanism.apply(&mut update).await?;
         }
@@ -208,21 +222,21 @@ impl Engine {
 }
 
 /// The time window in which a fault may be active.
-struct Times {
+struct FaultWindow {
     /// Start of the load.
     began: Instant,
     /// End of the fault phase.
     end: Instant,
     /// Set if this is the last scheduled fault of its kind.
-    last: Option<Last>,
+    last: Option<LastFaultDeadline>,
 }
 
 /// How long the last fault of a kind waits if it cannot be injected yet. Without waiting, the kind
 /// might never take effect and the run would prove nothing about it.
 #[derive(Clone, Copy)]
-pub(super) struct Last {
+pub(super) struct LastFaultDeadline {
     /// Latest start at which the fault can still last its full duration.
-    pub(super) in_time: Instant,
+    pub(super) latest_start: Instant,
     /// End of the fault phase, the deadline for systems that need longer.
     pub(super) end: Instant,
 }

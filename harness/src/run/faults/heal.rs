@@ -2,29 +2,29 @@
 //! verifies both.
 
 use anyhow::Result;
-use squall_nemeses::Resolved;
-use squall_nemeses::switch::Released;
+use squall_nemeses::ResolvedFault;
+use squall_nemeses::switch::ReleaseReport;
 use tracing::info;
 
-use super::engine::Engine;
-use super::mechanism::Transition;
-use super::membership::secession::Secession;
-use super::probe::{Healed, Probe};
-use super::pulse::Pulses;
-use super::stages::{StageEvent, record_stage, value};
+use super::engine::FaultEngine;
+use super::mechanism::FaultTransition;
+use super::membership::secession::SecessionRequest;
+use super::probe::{HealReport, StageProbe};
+use super::pulse::PulseCounts;
+use super::stages::{StageEvent, record_stage, to_json};
 use crate::plan::Injection;
 
 /// Observations made while a fault was active, which are recorded with its heal.
-pub(super) struct Course {
+pub(super) struct FaultObservations {
     /// How often the fault was toggled, if it is intermittent.
-    pub(super) pulses: Option<Pulses>,
+    pub(super) pulses: Option<PulseCounts>,
     /// The fate of the packet that triggered the fault, once it was released.
-    pub(super) packet: Option<Released>,
+    pub(super) packet: Option<ReleaseReport>,
     /// The request sent to the partitioned leader by a `secede` fault.
-    pub(super) secession: Option<Secession>,
+    pub(super) secession: Option<SecessionRequest>,
 }
 
-impl Engine {
+impl FaultEngine {
     /// Heals one fault, verifies the heal, and records the probe together with `observations`.
     ///
     /// # Errors
@@ -32,40 +32,41 @@ impl Engine {
     pub(super) async fn heal(
         &self,
         injection: &Injection,
-        resolved: &Resolved,
-        course: Course,
+        resolved: &ResolvedFault,
+        observations: FaultObservations,
     ) -> Result<()> {
-        let (id, kind, part) = (injection.id, injection.fault.kind(), injection.fault.mechanism());
-        let mechanism = self.mechanism_of(&injection.fault)?;
-        let mut world = self.world.lock().await;
+        let (id, kind, mechanism_kind) =
+            (injection.id, injection.fault.kind(), injection.fault.mechanism());
+        let mechanism = self.injector_for(&injection.fault)?;
+        let mut active_faults = self.active_faults.lock().await;
         mechanism.save_counters().await?;
-        let before = world.desired();
-        if world.active().any(|active| active == id) {
+        let before = active_faults.desired();
+        if active_faults.active().any(|active| active == id) {
             let held = mechanism.verify_held(resolved, &before).await?;
             if !held.is_empty() {
-                let probe = Probe::of_injection(part, resolved, held);
-                record_stage(&self.history, id, kind, StageEvent::Probed(value(probe)));
+                let probe = StageProbe::from_injection(mechanism_kind, resolved, held);
+                record_stage(&self.history, id, kind, StageEvent::Probed(to_json(probe)));
             }
         }
         record_stage(&self.history, id, kind, StageEvent::HealAsked);
-        if world.heal(id).is_none() {
+        if active_faults.heal(id).is_none() {
             return Ok(()); // `heal_all` has already healed the fault.
         }
-        let mut fault = Transition {
+        let mut fault = FaultTransition {
             id,
-            part,
+            mechanism: mechanism_kind,
             resolved,
-            update: self.apply(before, &world).await?,
-            world: Some(world),
+            update: self.apply_desired_state(before, &active_faults).await?,
+            guard: Some(active_faults),
         };
         let Some(probe) = mechanism.verify_healed(&mut fault).await? else { return Ok(()) };
         drop(fault);
-        let Course { pulses, packet, secession } = course;
+        let FaultObservations { pulses, packet, secession } = observations;
         let request = match secession {
-            Some(secession) => Some(self.membership.reunite(secession).await?),
+            Some(secession) => Some(self.membership.undo_secession(secession).await?),
             None => None,
         };
-        let probe = value(Healed { probe, beats: pulses, packet, request });
+        let probe = to_json(HealReport { probe, beats: pulses, packet, request });
         info!(%probe, "healed");
         record_stage(&self.history, id, kind, StageEvent::Healed(probe));
         Ok(())
@@ -76,14 +77,14 @@ impl Engine {
     ///
     /// # Errors
     /// If a mechanism fails.
-    pub(super) async fn undo(&self, id: u64) -> Result<()> {
-        let mut world = self.world.lock().await;
-        let before = world.desired();
-        if world.heal(id).is_none() {
+    pub(super) async fn revert_unconfirmed(&self, id: u64) -> Result<()> {
+        let mut active_faults = self.active_faults.lock().await;
+        let before = active_faults.desired();
+        if active_faults.heal(id).is_none() {
             return Ok(());
         }
-        let change = self.apply(before, &world).await?.change;
-        drop(world);
+        let change = self.apply_desired_state(before, &active_faults).await?.change;
+        drop(active_faults);
         self.membership.restore(&change).await
     }
 
@@ -93,35 +94,35 @@ impl Engine {
     /// If a mechanism fails.
     pub(crate) async fn heal_all(&self) -> Result<()> {
         self.heal_active().await?;
-        let (probe, lingering) = self.membership.sweep().await?;
-        self.end_together(lingering, probe);
+        let (probe, lingering) = self.membership.reconcile().await?;
+        self.record_joint_heal(lingering, probe);
         Ok(())
     }
 
     async fn heal_active(&self) -> Result<()> {
-        let mut world = self.world.lock().await;
-        let before = world.desired();
-        let active: Vec<u64> = world.active().collect();
+        let mut active_faults = self.active_faults.lock().await;
+        let before = active_faults.desired();
+        let active: Vec<u64> = active_faults.active().collect();
         if active.is_empty() {
             return Ok(());
         }
-        world.heal_all();
-        let mut update = self.apply(before, &world).await?;
-        let mut proofs = std::mem::take(&mut update.proofs);
+        active_faults.heal_all();
+        let mut update = self.apply_desired_state(before, &active_faults).await?;
+        let mut evidence = std::mem::take(&mut update.evidence);
         for mechanism in &self.mechanisms {
-            proofs.extend(mechanism.verify_all_healed(&mut update).await?);
+            evidence.extend(mechanism.verify_all_healed(&mut update).await?);
         }
         // Release the lock first, because restarting removed nodes needs it.
-        drop(world);
+        drop(active_faults);
         self.membership.restore(&update.change).await?;
-        let ok = proofs.iter().all(|proof| proof.ok);
-        self.end_together(active, Probe::of_proofs(ok, proofs));
+        let ok = evidence.iter().all(|item| item.ok);
+        self.record_joint_heal(active, StageProbe::from_evidence(ok, evidence));
         Ok(())
     }
 
     /// Records one shared heal probe for faults that were healed together.
-    fn end_together(&self, ids: impl IntoIterator<Item = u64>, probe: Probe) {
-        let probe = value(probe);
+    fn record_joint_heal(&self, ids: impl IntoIterator<Item = u64>, probe: StageProbe) {
+        let probe = to_json(probe);
         for id in ids {
             record_stage(&self.history, id, "heal-all", StageEvent::Healed(probe.clone()));
         }

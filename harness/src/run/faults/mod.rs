@@ -37,14 +37,14 @@ use anyhow::{Result, anyhow, bail};
 
 use crate::tasks;
 
-pub(crate) use self::engine::Engine;
-pub(crate) use self::targets::ELECTION_BOUND;
+pub(crate) use self::engine::FaultEngine;
+pub(crate) use self::targets::ELECTION_TIMEOUT;
 
 /// Runs blocking work outside the async worker threads, turning a panic into an error.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    match tasks::blocking(work).await {
+    match tasks::run_blocking(work).await {
         Ok(done) => done,
         Err(panic) if panic.is_panic() => bail!("the code that injects or heals a fault panicked"),
         Err(error) => Err(anyhow!(error)),

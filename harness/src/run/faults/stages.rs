@@ -2,15 +2,15 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use squall_checker::history::mark::{FaultStage, Stage};
+use squall_checker::history::mark::{FaultStage, InjectionStage};
 use squall_nemeses::{Fault, Receipt};
 
 use crate::codec;
 use crate::run::record::RecorderHandle;
 
 /// Serialises `data` for a history record.
-pub(in crate::run) fn value(data: impl Serialize) -> Value {
-    codec::value(&data)
+pub(in crate::run) fn to_json(data: impl Serialize) -> Value {
+    codec::to_value(&data)
 }
 
 /// A stage that a fault has reached, with the data that the history stores for that stage.
@@ -36,14 +36,22 @@ pub(in crate::run) fn record_stage(
     let bare =
         |stage| FaultStage { id, stage, asked: None, resolved: None, probe: None, reason: None };
     let stage = match event {
-        StageEvent::Asked(fault) => FaultStage { asked: Some(value(fault)), ..bare(Stage::Asked) },
-        StageEvent::Skipped(why) => FaultStage { reason: Some(why), ..bare(Stage::Skipped) },
-        StageEvent::Applied(receipt) => {
-            FaultStage { resolved: Some(value(receipt)), ..bare(Stage::Applied) }
+        StageEvent::Asked(fault) => {
+            FaultStage { asked: Some(to_json(fault)), ..bare(InjectionStage::Asked) }
         }
-        StageEvent::Probed(probe) => FaultStage { probe: Some(probe), ..bare(Stage::Probed) },
-        StageEvent::HealAsked => bare(Stage::HealAsked),
-        StageEvent::Healed(probe) => FaultStage { probe: Some(probe), ..bare(Stage::Healed) },
+        StageEvent::Skipped(why) => {
+            FaultStage { reason: Some(why), ..bare(InjectionStage::Skipped) }
+        }
+        StageEvent::Applied(receipt) => {
+            FaultStage { resolved: Some(to_json(receipt)), ..bare(InjectionStage::Applied) }
+        }
+        StageEvent::Probed(probe) => {
+            FaultStage { probe: Some(probe), ..bare(InjectionStage::Probed) }
+        }
+        StageEvent::HealAsked => bare(InjectionStage::HealAsked),
+        StageEvent::Healed(probe) => {
+            FaultStage { probe: Some(probe), ..bare(InjectionStage::Healed) }
+        }
     };
     history.fault(kind, stage);
 }

@@ -4,88 +4,91 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_nemeses::{Asks, Ground, KeyRoles, Resolved, Roles, State, Topology, World};
+use squall_nemeses::{
+    ActiveFaults, ClusterLayout, DesiredState, KeyRoles, ObservedRoles, ResolvedFault, RoleQuery,
+    Topology,
+};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::activity::Activity;
-use super::engine::Last;
-use super::membership::Membership;
-use super::membership::requests::PAUSE;
-use super::triggers::Event;
+use super::activity::ClientActivity;
+use super::engine::LastFaultDeadline;
+use super::membership::MembershipInjector;
+use super::membership::requests::RETRY_INTERVAL;
+use super::triggers::TriggerEvent;
 use crate::plan::Injection;
-use crate::plan::upgrade::Versions;
-use crate::run::cluster::Cluster;
-use crate::systems::{Member, Position, System};
+use crate::plan::upgrade::NodeVersions;
+use crate::run::cluster::NodeCluster;
+use crate::systems::{ElectionStatus, Member, System};
 
 /// Overall timeout for querying all nodes about their roles and key replicas.
-const ROLES_BOUND: Duration = Duration::from_millis(500);
+const ROLE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time to wait for a leader: two slow elections, and much shorter than a fault.
-pub(crate) const ELECTION_BOUND: Duration = Duration::from_secs(1);
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Extra time for two elections, as a multiple of the highest latency between nodes.
 const ELECTION_LATENCIES: u32 = 25;
 const ELECTION_POLL: Duration = Duration::from_millis(50);
 /// Maximum age of role information once the active faults are locked. Older information is queried
 /// again, because another fault may have changed the leader.
-const FRESH: Duration = Duration::from_millis(20);
+const MAX_ROLES_AGE: Duration = Duration::from_millis(20);
 
 /// Resolves a planned fault to its target nodes.
-pub(super) struct Targets {
-    cluster: Arc<Cluster>,
-    membership: Arc<Membership>,
+pub(super) struct TargetResolver {
+    cluster: Arc<NodeCluster>,
+    membership: Arc<MembershipInjector>,
     /// The keys that clients work on.
-    activity: Arc<Activity>,
+    activity: Arc<ClientActivity>,
     /// The nodes' failure domains, if the plan has any.
     topology: Option<Topology>,
     /// Names of the initial members.
     nodes: Vec<String>,
-    world: Arc<Mutex<World>>,
+    active_faults: Arc<Mutex<ActiveFaults>>,
 }
 
-impl Targets {
+impl TargetResolver {
     pub(super) fn new(
-        cluster: &Arc<Cluster>,
-        membership: &Arc<Membership>,
-        activity: &Arc<Activity>,
+        cluster: &Arc<NodeCluster>,
+        membership: &Arc<MembershipInjector>,
+        activity: &Arc<ClientActivity>,
         topology: Option<Topology>,
-        world: &Arc<Mutex<World>>,
-    ) -> Targets {
-        Targets {
+        active_faults: &Arc<Mutex<ActiveFaults>>,
+    ) -> TargetResolver {
+        TargetResolver {
             cluster: Arc::clone(cluster),
             membership: Arc::clone(membership),
             activity: Arc::clone(activity),
             topology,
             nodes: cluster.member_names(),
-            world: Arc::clone(world),
+            active_faults: Arc::clone(active_faults),
         }
     }
 
     /// Returns the version that each node runs, if the plan includes upgrades.
-    pub(super) fn versions(&self) -> Option<&Versions> {
+    pub(super) fn versions(&self) -> Option<&NodeVersions> {
         self.cluster.versions()
     }
 
     /// Resolves a fault's targets. The last fault of its kind retries until a deadline, typically
     /// waiting for conflicting faults to heal.
-    pub(super) async fn resolve_in_time(
+    pub(super) async fn resolve_with_retry(
         &self,
         injection: &Injection,
-        event: Option<&Event>,
-        last: Option<Last>,
-    ) -> (MutexGuard<'_, World>, Result<Resolved, String>) {
+        event: Option<&TriggerEvent>,
+        last: Option<LastFaultDeadline>,
+    ) -> (MutexGuard<'_, ActiveFaults>, Result<ResolvedFault, String>) {
         // A triggered fault is tied to the moment of its event, so it is never retried.
         let last = last.filter(|_| event.is_none());
-        let deadline = |Last { in_time, end }| {
-            self.membership.last_deadline(&injection.fault, end).unwrap_or(in_time)
+        let deadline = |LastFaultDeadline { latest_start: in_time, end }| {
+            self.membership.last_change_deadline(&injection.fault, end).unwrap_or(in_time)
         };
         loop {
-            let (world, resolved) = self.resolve(injection, event).await;
+            let (active_faults, resolved) = self.resolve_once(injection, event).await;
             match (&resolved, last.map(deadline)) {
-                (Err(_), Some(until)) if Instant::now() < until => drop(world),
-                _ => return (world, resolved),
+                (Err(_), Some(until)) if Instant::now() < until => drop(active_faults),
+                _ => return (active_faults, resolved),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -93,56 +96,56 @@ impl Targets {
     /// faults that the result is based on. The lock is not held while waiting for a role, so other
     /// faults can proceed. The leader known to `event` is not queried again, because the event's
     /// node may be held at its gate and unable to respond.
-    async fn resolve(
+    async fn resolve_once(
         &self,
         injection: &Injection,
-        event: Option<&Event>,
-    ) -> (MutexGuard<'_, World>, Result<Resolved, String>) {
-        let mut asks = injection.asks();
+        event: Option<&TriggerEvent>,
+    ) -> (MutexGuard<'_, ActiveFaults>, Result<ResolvedFault, String>) {
+        let mut query = injection.required_lookups();
         let leader = event.and_then(|event| event.leader.clone());
-        asks.leader &= leader.is_none();
-        let mut roles = Roles::default();
-        if asks != Asks::default() {
-            let now = self.now(&*self.world.lock().await);
-            roles = self.find_roles(asks, &now.down).await;
+        query.leader &= leader.is_none();
+        let mut roles = ObservedRoles::default();
+        if query != RoleQuery::default() {
+            let state = self.current_state(&*self.active_faults.lock().await);
+            roles = self.wait_for_roles(query, &state.down).await;
         }
-        let answered = Instant::now();
-        let world = self.world.lock().await;
-        let now = self.now(&world);
-        let nodes = self.all_nodes(&now);
-        if asks != Asks::default() && answered.elapsed() > FRESH {
-            roles = self.ask_roles(asks, &now.down).await;
+        let queried_at = Instant::now();
+        let active_faults = self.active_faults.lock().await;
+        let state = self.current_state(&active_faults);
+        let nodes = self.all_nodes(&state);
+        if query != RoleQuery::default() && queried_at.elapsed() > MAX_ROLES_AGE {
+            roles = self.query_roles(query, &state.down).await;
         }
         roles.leader = leader.or(roles.leader);
         roles.source = event.and_then(|event| event.node.clone());
-        if let Some(struck) = &injection.struck {
-            roles.key.clone_from(&struck.key);
-            roles.struck = Some(struck.clone());
+        if let Some(targets) = &injection.struck {
+            roles.key.clone_from(&targets.key);
+            roles.struck = Some(targets.clone());
         }
-        let ground = Ground {
+        let ground = ClusterLayout {
             nodes: &nodes,
-            spares: &self.membership.free_spares(&now),
+            spares: &self.membership.free_spares(&state),
             topology: self.topology.as_ref(),
         };
         let resolved =
-            injection.fault.resolve(ground, &now, &roles).map_err(|skipped| skipped.to_string());
-        (world, resolved)
+            injection.fault.resolve(ground, &state, &roles).map_err(|skipped| skipped.to_string());
+        (active_faults, resolved)
     }
 
     /// Returns the faults' desired state, extended by the nodes that are down for other reasons and
     /// the removed members that have not rejoined.
-    fn now(&self, world: &World) -> State {
-        let mut now = world.desired();
-        let out = self.cluster.out();
-        now.removed.extend(out.into_iter().filter(|node| !self.cluster.is_spare(node)));
-        let nodes = self.all_nodes(&now);
-        now.down.extend(nodes.into_iter().filter(|node| !self.cluster.is_running(node)));
-        now
+    fn current_state(&self, active_faults: &ActiveFaults) -> DesiredState {
+        let mut state = active_faults.desired();
+        let out = self.cluster.non_members();
+        state.removed.extend(out.into_iter().filter(|node| !self.cluster.is_spare(node)));
+        let nodes = self.all_nodes(&state);
+        state.down.extend(nodes.into_iter().filter(|node| !self.cluster.is_running(node)));
+        state
     }
 
     /// Returns the planned nodes and the spares that have joined.
-    fn all_nodes(&self, now: &State) -> Vec<String> {
-        self.nodes.iter().chain(&now.joined).cloned().collect()
+    fn all_nodes(&self, state: &DesiredState) -> Vec<String> {
+        self.nodes.iter().chain(&state.joined).cloned().collect()
     }
 
     /// Waits for a leader until `deadline`. Does not lock the active faults, because an election
@@ -151,7 +154,7 @@ impl Targets {
         loop {
             let down =
                 self.nodes.iter().filter(|node| !self.cluster.is_running(node)).cloned().collect();
-            let leader = self.ask_roles(Asks::LEADER, &down).await.leader;
+            let leader = self.query_roles(RoleQuery::LEADER, &down).await.leader;
             if leader.is_some() || Instant::now() >= deadline {
                 return;
             }
@@ -162,14 +165,14 @@ impl Targets {
     /// Queries the roles and key replicas of the nodes that are not `down`, waiting for a leader or
     /// candidate if one is needed. Dense faults often leave the cluster leaderless, and a fault
     /// kind whose only injection fell into an election would go untested.
-    async fn find_roles(&self, asks: Asks, down: &BTreeSet<String>) -> Roles {
-        let latency_us = self.topology.as_ref().map_or(0, Topology::farthest_us);
+    async fn wait_for_roles(&self, query: RoleQuery, down: &BTreeSet<String>) -> ObservedRoles {
+        let latency_us = self.topology.as_ref().map_or(0, Topology::max_latency_us);
         let latency = Duration::from_micros(latency_us) * ELECTION_LATENCIES;
-        let deadline = Instant::now() + ELECTION_BOUND + latency;
+        let deadline = Instant::now() + ELECTION_TIMEOUT + latency;
         loop {
-            let roles = self.ask_roles(asks, down).await;
-            let is_missing = (asks.leader && roles.leader.is_none())
-                || (asks.candidate && roles.candidate.is_none());
+            let roles = self.query_roles(query, down).await;
+            let is_missing = (query.leader && roles.leader.is_none())
+                || (query.candidate && roles.candidate.is_none());
             if !is_missing || Instant::now() >= deadline {
                 return roles;
             }
@@ -177,40 +180,44 @@ impl Targets {
         }
     }
 
-    pub(super) async fn ask_roles(&self, asks: Asks, down: &BTreeSet<String>) -> Roles {
-        let key = asks.key_pick.and_then(|pick| self.activity.pick(pick));
-        let mut questions = JoinSet::new();
+    pub(super) async fn query_roles(
+        &self,
+        query: RoleQuery,
+        down: &BTreeSet<String>,
+    ) -> ObservedRoles {
+        let key = query.key_pick.and_then(|pick| self.activity.pick_key(pick));
+        let mut requests = JoinSet::new();
         let is_up =
             |member: &&Member| !down.contains(&member.id) && self.cluster.is_running(&member.id);
         for member in self.cluster.nodes().iter().filter(is_up) {
             let (system, member, key) =
                 (Arc::clone(self.cluster.system()), member.clone(), key.clone());
-            questions.spawn(async move {
-                ask_node(system.as_ref(), member, asks, key.as_deref()).await
+            requests.spawn(async move {
+                query_node_role(system.as_ref(), member, query, key.as_deref()).await
             });
         }
-        let mut roles = Roles::default();
-        let deadline = Instant::now() + ROLES_BOUND;
-        while let Ok(Some(answer)) = tokio::time::timeout_at(deadline, questions.join_next()).await
+        let mut roles = ObservedRoles::default();
+        let deadline = Instant::now() + ROLE_QUERY_TIMEOUT;
+        while let Ok(Some(response)) = tokio::time::timeout_at(deadline, requests.join_next()).await
         {
-            let Ok(answer) = answer else { continue };
-            if answer.leads {
-                roles.leader = Some(answer.node.clone());
+            let Ok(response) = response else { continue };
+            if response.is_leader {
+                roles.leader = Some(response.node.clone());
             }
-            if answer.position.campaigns {
-                roles.candidate = Some(answer.node.clone());
+            if response.position.campaigns {
+                roles.candidate = Some(response.node.clone());
             }
-            roles.logs.extend(answer.position.log_end.map(|end| (answer.node, end)));
-            if let (Some(key), Some(replicas)) = (&key, answer.replicas) {
+            roles.logs.extend(response.position.log_end.map(|end| (response.node, end)));
+            if let (Some(key), Some(replicas)) = (&key, response.replicas) {
                 roles.key = Some(KeyRoles { key: key.to_string(), coordinator: None, replicas });
             }
             let key_known = roles.key.is_some() || key.is_none();
-            let leader_known = roles.leader.is_some() || !asks.leader;
+            let leader_known = roles.leader.is_some() || !query.leader;
             // Finding the most recent log requires responses from all nodes.
             if key_known
                 && leader_known
-                && (roles.candidate.is_some() || !asks.candidate)
-                && !asks.logs
+                && (roles.candidate.is_some() || !query.candidate)
+                && !query.logs
             {
                 break;
             }
@@ -220,22 +227,27 @@ impl Targets {
 }
 
 /// One node's response to a role query.
-struct Answer {
+struct RoleResponse {
     node: String,
-    leads: bool,
-    position: Position,
+    is_leader: bool,
+    position: ElectionStatus,
     replicas: Option<Vec<String>>,
 }
 
-async fn ask_node(system: &dyn System, member: Member, asks: Asks, key: Option<&str>) -> Answer {
-    let leads = asks.leader && system.is_leader(&member).await.ok().flatten().unwrap_or(false);
-    let position = match asks.candidate || asks.logs {
+async fn query_node_role(
+    system: &dyn System,
+    member: Member,
+    query: RoleQuery,
+    key: Option<&str>,
+) -> RoleResponse {
+    let leads = query.leader && system.is_leader(&member).await.ok().flatten().unwrap_or(false);
+    let position = match query.candidate || query.logs {
         true => system.position(&member).await.unwrap_or_default(),
-        false => Position::default(),
+        false => ElectionStatus::default(),
     };
     let replicas = match key {
         Some(key) => system.replicas(&member, key).await.ok().flatten(),
         None => None,
     };
-    Answer { node: member.id, leads, position, replicas }
+    RoleResponse { node: member.id, is_leader: leads, position, replicas }
 }

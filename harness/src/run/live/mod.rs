@@ -6,7 +6,7 @@
 //! EOF on the worker's stdin triggers an orderly shutdown.
 
 mod faults;
-pub(crate) mod open;
+pub(crate) mod ledger;
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -15,49 +15,53 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use squall_checker::history::mark::{EndReason, Finding};
+use squall_checker::history::mark::{EndReason, HarnessFinding};
 use tokio::time::Instant;
 use tracing::info;
 
-use self::faults::Faults;
-use self::open::{Claim, Holder, Ledger};
+use self::faults::LiveNemesis;
+use self::ledger::{FaultLedger, LockHolder, NodeLocks};
+use super::client_pool::ClientPool;
 use super::client_thread::ClientThread;
-use super::crew::Crew;
-use super::enough::{self, Recovery};
-use super::faults::activity::Activity;
-use super::header::header;
+use super::faults::activity::ClientActivity;
+use super::header::build_header;
 use super::leader_watch::LeaderWatch;
-use super::lifeline::{Stop, StopSwitch};
+use super::lifeline::{RunStopReason, StopSignal};
+use super::min_evidence::{self, RecoveryStart};
 use super::record::{Recorder, RunClock};
 use super::stall::StallMeter;
-use super::watch_for;
+use super::stop_on_failure;
 use crate::codec;
 use crate::plan::Plan;
-use crate::results::RunFolder;
-use crate::systems::cluster_file::{Settings, Step};
+use crate::results::RunDirectory;
+use crate::systems::cluster_file::{ClusterFileSettings, CustomFaultStep};
 use crate::systems::{Member, System, SystemPlan};
 use crate::tasks;
 
 /// Timeout for the nodes to become ready at the start of the run.
-const REACHED_WITHIN: Duration = Duration::from_secs(10);
+const INITIAL_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
-const PAUSE: Duration = Duration::from_millis(200);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the plan in `run_dir` (`squall __live`). The process must still be single-threaded.
 ///
 /// # Errors
 /// If the harness fails. The history recorded so far is kept.
-pub(crate) fn inside(folder: &Path) -> Result<i32> {
-    let folder = RunFolder::at(folder);
-    let text = codec::read_file(folder.plan()).context("cannot read the plan")?;
+pub(crate) fn run_worker(run_dir: &Path) -> Result<i32> {
+    let run_dir = RunDirectory::from_path(run_dir);
+    let text = codec::read_file(run_dir.plan()).context("cannot read the plan")?;
     let plan =
         Plan::from_json(&text).map_err(|error| anyhow!(error)).context("cannot read the plan")?;
-    crate::log::to_file(&folder.log())?;
-    let _claim = Claim::of(&cluster_file(&plan.system)?.cluster.nodes, Holder::Worker)?;
-    let switch = StopSwitch::new();
-    listen(switch.clone()).context("cannot listen for messages from the parent process")?;
-    let runtime = runtime()?;
-    runtime.block_on(record(plan, folder, switch))?;
+    crate::log::to_file(&run_dir.log())?;
+    let _claim = NodeLocks::acquire(
+        &existing_cluster_settings(&plan.system)?.cluster.nodes,
+        LockHolder::Worker,
+    )?;
+    let stop_signal = StopSignal::new();
+    listen_to_parent(stop_signal.clone())
+        .context("cannot listen for messages from the parent process")?;
+    let runtime = build_runtime()?;
+    runtime.block_on(run_and_record(plan, run_dir, stop_signal))?;
     runtime.shutdown_background();
     Ok(0)
 }
@@ -66,40 +70,43 @@ pub(crate) fn inside(folder: &Path) -> Result<i32> {
 ///
 /// # Errors
 /// If a fault cannot be healed; the error names the fault.
-pub(crate) fn end_open(nodes: &[String]) -> Result<i32> {
-    let _claim = Claim::of(nodes, Holder::Worker)?;
-    let ledger = Ledger::of(nodes)?;
-    let Some(left) = ledger.left() else { return Ok(0) };
-    let settings = cluster_file(&left.system)?;
-    let own = settings.own_faults(&settings.members_elsewhere()?, None)?;
-    runtime()?.block_on(async {
-        for fault in &left.open {
+pub(crate) fn heal_leftover_faults(nodes: &[String]) -> Result<i32> {
+    let _claim = NodeLocks::acquire(nodes, LockHolder::Worker)?;
+    let ledger = FaultLedger::open(nodes)?;
+    let Some(unhealed) = ledger.unhealed_faults() else { return Ok(0) };
+    let settings = existing_cluster_settings(&unhealed.system)?;
+    let own = settings.custom_fault_runner(&settings.external_members()?, None)?;
+    build_runtime()?.block_on(async {
+        for fault in &unhealed.open {
             let (name, node) = fault;
-            let proof = own.tell((name, node), Step::End).await;
+            let proof = own.apply((name, node), CustomFaultStep::End).await;
             if !proof.ok {
-                let said = proof.answered.map(|answered| answered.said).unwrap_or_default();
-                bail!("the fault {} is still active: {said}", described(settings, fault));
+                let message = proof.answered.map(|answered| answered.said).unwrap_or_default();
+                bail!("the fault {} is still active: {message}", describe_fault(settings, fault));
             }
-            ledger.end(fault)?;
+            ledger.record_healed(fault)?;
         }
         Ok(0)
     })
 }
 
 /// Describes a fault by its name and the address of its target node.
-pub(crate) fn described(settings: &Settings, (name, node): &(String, String)) -> String {
-    let place = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
-    let said = place.and_then(|number| settings.cluster.nodes.get(number.checked_sub(1)?));
-    said.map_or_else(|| format!("`{name}`"), |said| format!("`{name}` on {said}"))
+pub(crate) fn describe_fault(
+    settings: &ClusterFileSettings,
+    (name, node): &(String, String),
+) -> String {
+    let node_number = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
+    let address = node_number.and_then(|number| settings.cluster.nodes.get(number.checked_sub(1)?));
+    address.map_or_else(|| format!("`{name}`"), |address| format!("`{name}` on {address}"))
 }
 
 /// Returns the cluster file settings of a plan that targets an existing cluster.
 ///
 /// # Errors
 /// If the plan targets any other kind of system.
-pub(crate) fn cluster_file(system: &SystemPlan) -> Result<&Settings> {
+pub(crate) fn existing_cluster_settings(system: &SystemPlan) -> Result<&ClusterFileSettings> {
     match system {
-        SystemPlan::ClusterFile(settings) if settings.cluster.is_elsewhere() => Ok(settings),
+        SystemPlan::ClusterFile(settings) if settings.cluster.is_existing_cluster() => Ok(settings),
         _ => bail!(
             "{} does not describe an existing cluster (one that Squall does not start itself)",
             system.name()
@@ -107,182 +114,198 @@ pub(crate) fn cluster_file(system: &SystemPlan) -> Result<&Settings> {
     }
 }
 
-fn runtime() -> Result<tokio::runtime::Runtime> {
+fn build_runtime() -> Result<tokio::runtime::Runtime> {
     let builder = &mut tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(2).enable_all().build().context("cannot start the async runtime")
 }
 
 /// Spawns a thread that requests an orderly shutdown on a `stop` line or EOF on stdin.
-fn listen(switch: StopSwitch) -> std::io::Result<()> {
+fn listen_to_parent(stop_signal: StopSignal) -> std::io::Result<()> {
     std::thread::Builder::new().name("lifeline".into()).spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
             if line == "stop" {
                 break;
             }
         }
-        switch.asked();
+        stop_signal.interrupt();
     })?;
     Ok(())
 }
 
-async fn record(plan: Plan, folder: RunFolder, switch: StopSwitch) -> Result<()> {
-    let settings = cluster_file(&plan.system)?;
-    let members = settings.members_elsewhere()?;
+async fn run_and_record(plan: Plan, run_dir: RunDirectory, stop_signal: StopSignal) -> Result<()> {
+    let settings = existing_cluster_settings(&plan.system)?;
+    let members = settings.external_members()?;
     let system: Arc<dyn System> = plan.open_system()?.into();
-    let own = settings.own_faults(&members, None)?;
+    let own = settings.custom_fault_runner(&members, None)?;
     let clock = RunClock::start();
-    let described =
+    let description =
         format!("{}, {} nodes of an existing cluster", system.describe(), plan.system.nodes());
-    let header = header(&plan, (described, false), &folder, &BTreeMap::new());
-    let recorder = Recorder::create(&folder.history(), &header, clock.clone());
+    let header = build_header(&plan, (description, false), &run_dir, &BTreeMap::new());
+    let recorder = Recorder::create(&run_dir.history(), &header, clock.clone());
     let recorder = recorder.context("cannot create the history file")?;
     let history = recorder.handle();
-    watch_for(recorder.failed(), switch.clone(), Stop::RecordingFailed);
+    stop_on_failure(recorder.failed(), stop_signal.clone(), RunStopReason::RecordingFailed);
     let stall = StallMeter::start(history.clone())
         .context("cannot start the thread that detects stalls of the harness")?;
     let workload = plan.open_workload().map_err(|error| anyhow!(error))?;
-    let faults = Arc::new(Faults {
-        own,
-        ledger: Ledger::of(&settings.cluster.nodes)?,
-        of: (folder.root().to_owned(), plan.system.clone()),
+    let faults = Arc::new(LiveNemesis {
+        commands: own,
+        ledger: FaultLedger::open(&settings.cluster.nodes)?,
+        origin: (run_dir.root().to_owned(), plan.system.clone()),
         system: Arc::clone(&system),
         members: members.clone(),
         history: history.clone(),
-        switch: switch.clone(),
-        world: Default::default(),
+        stop_signal: stop_signal.clone(),
+        active_faults: Default::default(),
     });
     let clients = ClientThread::start().context("cannot start the client thread")?;
     let (read_count, left_out) = (Arc::default(), OnceLock::new());
-    let crew =
-        Crew { plan, workload, clients, history, clock, switch, stall, read_count, left_out };
-    let run = Live { crew, system, members, faults };
-    let ended = run.play(&folder).await;
-    let Crew { stall, history, .. } = run.crew;
+    let pool = ClientPool {
+        plan,
+        workload,
+        clients,
+        history,
+        clock,
+        switch: stop_signal,
+        stall,
+        read_count,
+        skipped_workloads: left_out,
+    };
+    let run = LiveRun { pool, system, members, faults };
+    let ended = run.run_phases(&run_dir).await;
+    let ClientPool { stall, history, .. } = run.pool;
     stall.stop();
     let (reason, detail) = match ended {
         Ok(()) => (EndReason::Complete, None),
-        Err(Stop::Interrupted) => (EndReason::Interrupted, None),
-        Err(Stop::Violation(what)) => (EndReason::Violation, Some(what)),
-        Err(Stop::RecordingFailed(why) | Stop::HarnessError(why)) => {
+        Err(RunStopReason::Interrupted) => (EndReason::Interrupted, None),
+        Err(RunStopReason::Violation(what)) => (EndReason::Violation, Some(what)),
+        Err(RunStopReason::RecordingFailed(why) | RunStopReason::HarnessError(why)) => {
             (EndReason::HarnessError, Some(why))
         }
     };
     info!(?reason, ?detail, "end");
-    history.finding(Finding::End { reason, detail });
-    let recorded =
-        tasks::blocking(move || recorder.close()).await.context("cannot close the history file")?;
+    history.finding(HarnessFinding::End { reason, detail });
+    let recorded = tasks::run_blocking(move || recorder.close())
+        .await
+        .context("cannot close the history file")?;
     recorded.context("cannot write the history file")?;
     Ok(())
 }
 
 /// A test run against an existing cluster.
-struct Live {
-    crew: Crew,
+struct LiveRun {
+    pool: ClientPool,
     system: Arc<dyn System>,
     members: Vec<Member>,
-    faults: Arc<Faults>,
+    faults: Arc<LiveNemesis>,
 }
 
-impl Live {
+impl LiveRun {
     /// Runs all phases, or returns why the run stopped early. Either way, tries to heal every
     /// fault.
-    async fn play(&self, folder: &RunFolder) -> Result<(), Stop> {
-        let failed = |error: anyhow::Error| Stop::HarnessError(format!("{error:#}"));
-        self.crew
-            .unless_stopped(self.reach_all("start", REACHED_WITHIN))
+    async fn run_phases(&self, run_dir: &RunDirectory) -> Result<(), RunStopReason> {
+        let failed = |error: anyhow::Error| RunStopReason::HarnessError(format!("{error:#}"));
+        self.pool
+            .unless_stopped(self.wait_until_ready("start", INITIAL_READY_TIMEOUT))
             .await?
-            .map_err(Stop::HarnessError)?;
+            .map_err(RunStopReason::HarnessError)?;
         let (nodes, n_clients) =
-            ((&self.system, &*self.members), self.crew.plan.workload.clients());
-        let begun = self.crew.begin(nodes, n_clients, folder);
-        self.crew.unless_stopped(begun).await?.map_err(failed)?;
+            ((&self.system, &*self.members), self.pool.plan.workload.clients());
+        let begun = self.pool.set_up_workloads(nodes, n_clients, run_dir);
+        self.pool.unless_stopped(begun).await?.map_err(failed)?;
 
-        let timing = self.crew.plan.timing;
-        let activity = Activity::new(self.crew.plan.workload.clients());
+        let timing = self.pool.plan.timing;
+        let activity = ClientActivity::new(self.pool.plan.workload.clients());
         let nodes: Arc<[Member]> = self.members.clone().into();
-        let Crew { plan, history, .. } = &self.crew;
+        let ClientPool { plan, history, .. } = &self.pool;
         let leaders = LeaderWatch::start(plan, &self.system, &nodes, |_| true, history);
-        let load = self.crew.start_load((&self.system, &nodes), nodes.len(), &activity);
+        let load = self.pool.start_load((&self.system, &nodes), nodes.len(), &activity);
         let (began, faults) = (load.began, Arc::clone(&self.faults));
-        let progress = self.crew.show_progress(began, &activity, move || faults.in_force());
-        let storm = async {
+        let progress = self.pool.show_progress(began, &activity, move || faults.n_active());
+        let fault_phase = async {
             let warm = began + Duration::from_millis(timing.warm_up_ms);
-            self.crew.unless_stopped(tokio::time::sleep_until(warm)).await?;
-            self.crew.unless_stopped(enough::warm_up(plan, &activity)).await?;
+            self.pool.unless_stopped(tokio::time::sleep_until(warm)).await?;
+            self.pool.unless_stopped(min_evidence::wait_for_warm_up(plan, &activity)).await?;
             // Shift the schedule by the time that the warm-up was extended.
             let began = began + warm.elapsed();
-            self.crew.enter_phase("storm");
+            self.pool.enter_phase("storm");
             // Not cancelled on a stop request, so that every injected fault is healed first.
-            self.faults.play(&self.crew.plan.schedule, began).await.map_err(failed)?;
+            self.faults.run_schedule(&self.pool.plan.schedule, began).await.map_err(failed)?;
             let end = began + Duration::from_millis(timing.warm_up_ms + timing.storm_ms);
-            self.crew.unless_stopped(tokio::time::sleep_until(end)).await.map(|()| began)
+            self.pool.unless_stopped(tokio::time::sleep_until(end)).await.map(|()| began)
         };
-        let recovered = match storm.await {
+        let recovered = match fault_phase.await {
             Ok(began) => self.recover(began, &activity).await,
             Err(stop) => Err(stop),
         };
         load.stop();
         drop(leaders);
-        let written = self.crew.end_load(load).await;
+        let written = self.pool.join_load(load).await;
         let finished = match recovered {
             Ok(()) => {
                 let bound = Duration::from_millis(timing.recovery_bound_ms);
                 let nodes = (&self.system, self.members.clone());
-                self.crew.final_reads(nodes, &written, bound).await
+                self.pool.final_reads(nodes, &written, bound).await
             }
             stopped => stopped,
         };
         progress.abort();
-        finished.and(self.crew.switch.reason().map_or(Ok(()), Err))
+        finished.and(self.pool.switch.reason().map_or(Ok(()), Err))
     }
 
     /// Polls each node until it is ready or `timeout` expires, and records the result.
-    async fn reach_all(&self, at: &str, bound: Duration) -> Result<(), String> {
-        let (mut all, began) = (Ok(()), Instant::now());
-        for (member, said) in self.members.iter().zip(&self.settings().cluster.nodes) {
+    async fn wait_until_ready(&self, phase: &str, timeout: Duration) -> Result<(), String> {
+        let (mut result, began) = (Ok(()), Instant::now());
+        for (member, address) in self.members.iter().zip(&self.settings().cluster.nodes) {
             let reason = loop {
                 let why = match self.system.status(member).await {
                     Ok(status) if status.ready => break None,
                     Ok(status) => status.said,
                     Err(error) => format!("{error:#}"),
                 };
-                if began.elapsed() > bound {
+                if began.elapsed() > timeout {
                     break Some(why);
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(READY_POLL_INTERVAL).await;
             };
             let reason = reason.map(|why| {
-                format!("node {said} does not respond ({why}); start it, or remove it from `nodes`")
+                format!(
+                    "node {address} does not respond ({why}); start it, or remove it from `nodes`"
+                )
             });
             if let Some(why) = &reason {
-                all = all.and(Err(why.clone()));
+                result = result.and(Err(why.clone()));
             }
-            self.crew.history.finding(Finding::Ready {
+            self.pool.history.finding(HarnessFinding::Ready {
                 node: member.id.clone(),
-                at: at.to_owned(),
+                at: phase.to_owned(),
                 ok: reason.is_none(),
                 after_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
                 reason,
                 log_tail: Vec::new(),
             });
         }
-        all
+        result
     }
 
-    fn settings(&self) -> &Settings {
-        cluster_file(&self.crew.plan.system).expect("the run has begun with it")
+    fn settings(&self) -> &ClusterFileSettings {
+        existing_cluster_settings(&self.pool.plan.system).expect("the run has begun with it")
     }
 
     /// Runs the recovery phase: the workload continues while waiting for all nodes to be ready.
-    async fn recover(&self, began: Instant, activity: &Activity) -> Result<(), Stop> {
-        self.crew.enter_phase("recovery");
-        let recovery = Recovery::begin(activity);
-        let timing = self.crew.plan.timing;
+    async fn recover(
+        &self,
+        began: Instant,
+        activity: &ClientActivity,
+    ) -> Result<(), RunStopReason> {
+        self.pool.enter_phase("recovery");
+        let recovery = RecoveryStart::now(activity);
+        let timing = self.pool.plan.timing;
         // A node that does not become ready is recorded as a finding for the checker.
         let bound = Duration::from_millis(timing.recovery_bound_ms);
-        let _ = self.crew.unless_stopped(self.reach_all("recovery", bound)).await?;
+        let _ = self.pool.unless_stopped(self.wait_until_ready("recovery", bound)).await?;
         let end = began + Duration::from_millis(timing.total_ms());
-        self.crew.unless_stopped(tokio::time::sleep_until(end)).await?;
-        self.crew.unless_stopped(recovery.wait_for_evidence(&self.crew.plan, activity)).await
+        self.pool.unless_stopped(tokio::time::sleep_until(end)).await?;
+        self.pool.unless_stopped(recovery.wait_for_evidence(&self.pool.plan, activity)).await
     }
 }

@@ -9,13 +9,13 @@ use std::sync::mpsc::Sender;
 use std::thread::Thread;
 
 use serde_json::Value;
-use squall_checker::history::logged::Logged;
-use squall_checker::history::mark::{FaultStage, Finding};
-use squall_workloads::{Outcome, Request, Seen};
+use squall_checker::history::logged::LogMatch;
+use squall_checker::history::mark::{FaultStage, HarnessFinding};
+use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
 use tokio::sync::Semaphore;
 
 use super::RunClock;
-use super::line::name_and_value;
+use super::line::split_name_and_value;
 
 /// Queue capacity in operation lines (about 10 MB). At 1,000 operations per second, this bridges a
 /// disk stall of 30 s.
@@ -26,29 +26,29 @@ const LINES_PER_OPERATION: u32 = 2;
 
 /// A history line waiting in the recorder's queue.
 #[derive(Debug)]
-pub(super) enum Entry {
+pub(super) enum RecorderEntry {
     Invoke {
         time_ns: u64,
         process: u64,
-        request: Request,
+        request: StoreRequest,
         node: Arc<str>,
     },
     Complete {
         time_ns: u64,
         process: u64,
-        request: Request,
+        request: StoreRequest,
         node: Arc<str>,
-        outcome: Outcome,
+        outcome: ClientOutcome,
         /// The values that a transaction's micro-operations observed.
-        seen: Vec<Seen>,
+        observed: Vec<ObservedValue>,
     },
     /// A finding reported by the harness.
     Finding {
         time_ns: u64,
-        finding: Box<Finding>,
+        finding: Box<HarnessFinding>,
     },
     /// Any other harness event.
-    Told {
+    Info {
         time_ns: u64,
         f: String,
         value: Box<Value>,
@@ -69,10 +69,10 @@ pub(super) enum Entry {
     Close,
 }
 
-impl Entry {
+impl RecorderEntry {
     /// Returns whether queue capacity was reserved for this entry.
-    pub(super) fn took_room(&self) -> bool {
-        matches!(self, Entry::Invoke { .. } | Entry::Complete { .. })
+    pub(super) fn uses_capacity(&self) -> bool {
+        matches!(self, RecorderEntry::Invoke { .. } | RecorderEntry::Complete { .. })
     }
 }
 
@@ -84,20 +84,20 @@ pub struct RecorderGone;
 /// Records operations and non-client events. Cheap to clone; each client has its own.
 #[derive(Debug, Clone)]
 pub struct RecorderHandle {
-    queue: Sender<Entry>,
-    room: Arc<Semaphore>,
+    queue: Sender<RecorderEntry>,
+    capacity: Arc<Semaphore>,
     writer: Thread,
     clock: RunClock,
 }
 
 impl RecorderHandle {
     pub(super) fn new(
-        queue: Sender<Entry>,
-        room: Arc<Semaphore>,
+        queue: Sender<RecorderEntry>,
+        capacity: Arc<Semaphore>,
         writer: Thread,
         clock: RunClock,
     ) -> RecorderHandle {
-        RecorderHandle { queue, room, writer, clock }
+        RecorderHandle { queue, capacity, writer, clock }
     }
 
     /// Returns the clock that timestamps the history.
@@ -109,105 +109,114 @@ impl RecorderHandle {
     ///
     /// # Errors
     /// If the recorder has been closed or a write has failed.
-    pub async fn reserve(&self) -> Result<Slot<'_>, RecorderGone> {
-        if self.room.available_permits() < LINES_PER_OPERATION as usize {
+    pub async fn reserve(&self) -> Result<OperationSlot<'_>, RecorderGone> {
+        if self.capacity.available_permits() < LINES_PER_OPERATION as usize {
             // The queue filled up before the writer's next poll.
             self.writer.unpark();
         }
-        self.room.acquire_many(LINES_PER_OPERATION).await.map_err(|_| RecorderGone)?.forget();
-        Ok(Slot(Room { handle: self, lines: LINES_PER_OPERATION }))
+        self.capacity.acquire_many(LINES_PER_OPERATION).await.map_err(|_| RecorderGone)?.forget();
+        Ok(OperationSlot(QueueReservation { handle: self, lines: LINES_PER_OPERATION }))
     }
 
     /// Records a finding and returns its timestamp. Never blocks: findings are rare and do not
     /// count against the queue's capacity.
-    pub fn finding(&self, finding: Finding) -> u64 {
+    pub fn finding(&self, finding: HarnessFinding) -> u64 {
         let time_ns = self.clock.now_ns();
-        self.push(Entry::Finding { time_ns, finding: Box::new(finding) });
+        self.push(RecorderEntry::Finding { time_ns, finding: Box::new(finding) });
         time_ns
     }
 
     /// Records a line from a node's log with the current time. Never blocks.
-    pub(crate) fn logged(&self, logged: &Logged) {
-        let (f, value) = name_and_value(logged);
-        self.tell(f, value);
+    pub(crate) fn record_log_line(&self, logged: &LogMatch) {
+        let (f, value) = split_name_and_value(logged);
+        self.record_info(f, value);
     }
 
     /// Records a harness event other than a finding, with the current time. Never blocks.
-    pub(crate) fn tell(&self, f: String, value: Value) {
-        self.push(Entry::Told { time_ns: self.clock.now_ns(), f, value: Box::new(value) });
+    pub(crate) fn record_info(&self, f: String, value: Value) {
+        self.push(RecorderEntry::Info { time_ns: self.clock.now_ns(), f, value: Box::new(value) });
     }
 
     /// Records that a fault of `kind` entered a stage, and returns the timestamp. Never blocks.
     pub fn fault(&self, kind: &str, stage: FaultStage) -> u64 {
         let time_ns = self.clock.now_ns();
-        self.push(Entry::Fault { time_ns, kind: kind.to_owned(), stage: Box::new(stage) });
+        self.push(RecorderEntry::Fault { time_ns, kind: kind.to_owned(), stage: Box::new(stage) });
         time_ns
     }
 
     /// Records a line from a change feed with the current time. Never blocks.
-    pub(crate) fn feed(&self, process: &str, body: &serde_json::Map<String, serde_json::Value>) {
+    pub(crate) fn record_feed_line(
+        &self,
+        process: &str,
+        body: &serde_json::Map<String, serde_json::Value>,
+    ) {
         let (process, body) = (process.to_owned(), body.clone());
-        self.push(Entry::Feed { time_ns: self.clock.now_ns(), process, body });
+        self.push(RecorderEntry::Feed { time_ns: self.clock.now_ns(), process, body });
     }
 
-    pub(super) fn push(&self, entry: Entry) {
+    pub(super) fn push(&self, entry: RecorderEntry) {
         // Sending fails only after the writer has stopped; `Recorder::failed` reports any error.
         let _ = self.queue.send(entry);
     }
 }
 
 /// Reserved queue capacity. Dropping it releases the unused part.
-struct Room<'a> {
+struct QueueReservation<'a> {
     handle: &'a RecorderHandle,
     lines: u32,
 }
 
-impl Room<'_> {
+impl QueueReservation<'_> {
     /// Enqueues a line into the reserved capacity, which the writer releases on dequeuing it.
-    fn push(&mut self, entry: Entry) {
+    fn push(&mut self, entry: RecorderEntry) {
         self.lines -= 1;
         self.handle.push(entry);
     }
 }
 
-impl Drop for Room<'_> {
+impl Drop for QueueReservation<'_> {
     fn drop(&mut self) {
         if self.lines > 0 {
-            self.handle.room.add_permits(self.lines as usize);
+            self.handle.capacity.add_permits(self.lines as usize);
         }
     }
 }
 
 /// Reserved queue capacity for one operation's invocation and completion.
 #[must_use]
-pub struct Slot<'a>(Room<'a>);
+pub struct OperationSlot<'a>(QueueReservation<'a>);
 
-impl<'a> Slot<'a> {
+impl<'a> OperationSlot<'a> {
     /// Timestamps and enqueues the invocation. The request must not be sent before this call.
-    pub fn invoke(self, process: u64, request: impl Into<Request>, node: &Arc<str>) -> Open<'a> {
-        let mut room = self.0;
+    pub fn invoke(
+        self,
+        process: u64,
+        request: impl Into<StoreRequest>,
+        node: &Arc<str>,
+    ) -> InvokedOperation<'a> {
+        let mut reservation = self.0;
         // Clone first, so that only the enqueue lies between the timestamp and the send.
         let (request, node) = (request.into(), Arc::clone(node));
-        let open = (request.clone(), Arc::clone(&node));
-        let invoked_ns = room.handle.clock.now_ns();
-        room.push(Entry::Invoke { time_ns: invoked_ns, process, request, node });
-        let (request, node) = open;
-        Open { process, request, node, invoked_ns, room }
+        let copies = (request.clone(), Arc::clone(&node));
+        let invoked_ns = reservation.handle.clock.now_ns();
+        reservation.push(RecorderEntry::Invoke { time_ns: invoked_ns, process, request, node });
+        let (request, node) = copies;
+        InvokedOperation { process, request, node, invoked_ns, reservation }
     }
 }
 
 /// An operation that has been invoked but not completed. If it is dropped, the history leaves it
 /// indeterminate: it may take effect at any later time, or never.
 #[must_use]
-pub struct Open<'a> {
+pub struct InvokedOperation<'a> {
     process: u64,
-    request: Request,
+    request: StoreRequest,
     node: Arc<str>,
     invoked_ns: u64,
-    room: Room<'a>,
+    reservation: QueueReservation<'a>,
 }
 
-impl Open<'_> {
+impl InvokedOperation<'_> {
     /// Returns the invocation's timestamp on the run's clock.
     pub fn invoked_ns(&self) -> u64 {
         self.invoked_ns
@@ -215,14 +224,26 @@ impl Open<'_> {
 
     /// Enqueues the completion without blocking. The caller takes `returned_ns` right after reading
     /// the response.
-    pub fn complete(self, returned_ns: u64, outcome: Outcome) {
+    pub fn complete(self, returned_ns: u64, outcome: ClientOutcome) {
         self.complete_seen(returned_ns, outcome, Vec::new());
     }
 
     /// Like `complete`, but also records the values that a transaction's micro-operations observed.
-    pub fn complete_seen(self, returned_ns: u64, outcome: Outcome, seen: Vec<Seen>) {
-        let Open { process, request, node, invoked_ns, mut room } = self;
+    pub fn complete_seen(
+        self,
+        returned_ns: u64,
+        outcome: ClientOutcome,
+        observed: Vec<ObservedValue>,
+    ) {
+        let InvokedOperation { process, request, node, invoked_ns, mut reservation } = self;
         assert!(invoked_ns <= returned_ns, "an operation cannot return before it is invoked");
-        room.push(Entry::Complete { time_ns: returned_ns, process, request, node, outcome, seen });
+        reservation.push(RecorderEntry::Complete {
+            time_ns: returned_ns,
+            process,
+            request,
+            node,
+            outcome,
+            observed,
+        });
     }
 }

@@ -2,54 +2,66 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use squall_checker::history::event::{Event, EventType, Process};
+use squall_checker::history::event::{EventProcess, EventType, HistoryEvent};
 use squall_checker::history::write::{
     LineError, LineValue, OperationLine, write_event, write_feed, write_operation,
 };
-use squall_workloads::{Argument, Operation, Outcome, Request, Seen};
+use squall_workloads::{
+    ClientOperation, ClientOutcome, ObservedValue, OperationArgument, StoreRequest,
+};
 
-use super::handle::Entry;
+use super::handle::RecorderEntry;
 use super::transaction;
 use crate::codec;
 
 /// Appends the history line of `entry` to `out`. Writes nothing for [`RecorderEntry::Close`].
-pub(super) fn append(out: &mut Vec<u8>, index: u64, entry: &Entry) {
+pub(super) fn append_entry(out: &mut Vec<u8>, index: u64, entry: &RecorderEntry) {
     match entry {
-        Entry::Invoke { time_ns, process, request, node } => match request {
-            Request::Operation(operation) => {
+        RecorderEntry::Invoke { time_ns, process, request, node } => match request {
+            StoreRequest::Operation(operation) => {
                 let line = operation_line(index, *time_ns, *process, operation, node, None);
                 write_operation(out, &line);
             }
-            Request::Transaction(transaction) => {
+            StoreRequest::Transaction(transaction) => {
                 let at = (index, *time_ns);
-                write_event(out, &transaction::event(at, *process, transaction, node, None));
+                write_event(out, &transaction::to_event(at, *process, transaction, node, None));
             }
         },
-        Entry::Complete { time_ns, process, request, node, outcome, seen } => match request {
-            Request::Operation(operation) => {
-                let ended = Some(outcome);
-                let line = operation_line(index, *time_ns, *process, operation, node, ended);
-                write_operation(out, &line);
+        RecorderEntry::Complete { time_ns, process, request, node, outcome, observed } => {
+            match request {
+                StoreRequest::Operation(operation) => {
+                    let completion = Some(outcome);
+                    let line =
+                        operation_line(index, *time_ns, *process, operation, node, completion);
+                    write_operation(out, &line);
+                }
+                StoreRequest::Transaction(transaction) => {
+                    let (at, completion) = ((index, *time_ns), Some((outcome, &observed[..])));
+                    write_event(
+                        out,
+                        &transaction::to_event(at, *process, transaction, node, completion),
+                    );
+                }
             }
-            Request::Transaction(transaction) => {
-                let (at, ended) = ((index, *time_ns), Some((outcome, &seen[..])));
-                write_event(out, &transaction::event(at, *process, transaction, node, ended));
-            }
-        },
-        Entry::Finding { time_ns, finding } => {
-            let (f, value) = name_and_value(&**finding);
-            write_event(out, &mark(index, *time_ns, "harness", f, value));
         }
-        Entry::Told { time_ns, f, value } => {
-            write_event(out, &mark(index, *time_ns, "harness", f.clone(), (**value).clone()));
+        RecorderEntry::Finding { time_ns, finding } => {
+            let (f, value) = split_name_and_value(&**finding);
+            write_event(out, &non_client_event(index, *time_ns, "harness", f, value));
         }
-        Entry::Fault { time_ns, kind, stage } => {
-            write_event(out, &mark(index, *time_ns, "nemesis", kind.clone(), json(&**stage)))
+        RecorderEntry::Info { time_ns, f, value } => {
+            write_event(
+                out,
+                &non_client_event(index, *time_ns, "harness", f.clone(), (**value).clone()),
+            );
         }
-        Entry::Feed { time_ns, process, body } => {
+        RecorderEntry::Fault { time_ns, kind, stage } => write_event(
+            out,
+            &non_client_event(index, *time_ns, "nemesis", kind.clone(), to_json(&**stage)),
+        ),
+        RecorderEntry::Feed { time_ns, process, body } => {
             write_feed(out, (index, *time_ns), process, body);
         }
-        Entry::Close => {}
+        RecorderEntry::Close => {}
     }
 }
 
@@ -58,22 +70,26 @@ pub(crate) fn operation_line<'a>(
     index: u64,
     time_ns: u64,
     process: u64,
-    operation: &'a Operation,
+    operation: &'a ClientOperation,
     node: &'a str,
-    outcome: Option<&'a Outcome>,
+    outcome: Option<&'a ClientOutcome>,
 ) -> OperationLine<'a> {
-    let (kind, seen, note) = match outcome {
-        None => (EventType::Invoke, &Seen::Nothing, None),
-        Some(Outcome::Ok(seen)) => (EventType::Ok, seen, None),
-        Some(Outcome::Failed(note)) => (EventType::Fail, &Seen::Nothing, Some(note)),
-        Some(Outcome::Unknown(note)) => (EventType::Info, &Seen::Nothing, Some(note)),
+    let (kind, observed, note) = match outcome {
+        None => (EventType::Invoke, &ObservedValue::Nothing, None),
+        Some(ClientOutcome::Ok(observed)) => (EventType::Ok, observed, None),
+        Some(ClientOutcome::Failed(note)) => (EventType::Fail, &ObservedValue::Nothing, Some(note)),
+        Some(ClientOutcome::Unknown(note)) => {
+            (EventType::Info, &ObservedValue::Nothing, Some(note))
+        }
     };
-    let value = match (seen, operation.argument) {
+    let value = match (observed, operation.argument) {
         // A completion without a result repeats the invocation's value, as external checkers
         // require.
-        (Seen::Nothing, Argument::Value(value)) => LineValue::Number(value),
-        (Seen::Nothing, Argument::Pair(expected, new)) => LineValue::Pair(expected, new),
-        _ => line_value(seen),
+        (ObservedValue::Nothing, OperationArgument::Value(value)) => LineValue::Number(value),
+        (ObservedValue::Nothing, OperationArgument::Pair(expected, new)) => {
+            LineValue::Pair(expected, new)
+        }
+        _ => line_value(observed),
     };
     let error = note.map(|note| LineError {
         kind: &note.kind,
@@ -93,26 +109,32 @@ pub(crate) fn operation_line<'a>(
     }
 }
 
-fn line_value(seen: &Seen) -> LineValue<'_> {
-    match seen {
-        Seen::Nothing => LineValue::Null,
-        Seen::Number(number) => LineValue::Number(*number),
-        Seen::List(items) => LineValue::List(items),
-        Seen::Foreign(text) => LineValue::Text(text),
+fn line_value(observed: &ObservedValue) -> LineValue<'_> {
+    match observed {
+        ObservedValue::Nothing => LineValue::Null,
+        ObservedValue::Number(number) => LineValue::Number(*number),
+        ObservedValue::List(items) => LineValue::List(items),
+        ObservedValue::Foreign(text) => LineValue::Text(text),
     }
 }
 
 /// Splits a serialised finding or log line into its `f` and `value` fields.
-pub(crate) fn name_and_value(finding: &impl Serialize) -> (String, Value) {
-    let mut tagged = json(finding);
+pub(crate) fn split_name_and_value(finding: &impl Serialize) -> (String, Value) {
+    let mut tagged = to_json(finding);
     let name = tagged["f"].as_str().expect("a finding is tagged with its name").to_owned();
     (name, tagged["value"].take())
 }
 
 /// Builds a non-client event for a named process such as `harness` or `nemesis`.
-pub(crate) fn mark(index: u64, time: u64, process: &str, f: String, value: Value) -> Event {
-    let process = Process::Named(process.into());
-    Event {
+pub(crate) fn non_client_event(
+    index: u64,
+    time: u64,
+    process: &str,
+    f: String,
+    value: Value,
+) -> HistoryEvent {
+    let process = EventProcess::Named(process.into());
+    HistoryEvent {
         index,
         time,
         kind: EventType::Info,
@@ -127,6 +149,6 @@ pub(crate) fn mark(index: u64, time: u64, process: &str, f: String, value: Value
 }
 
 /// Serialises the payload of a non-client event.
-pub(crate) fn json(mark: &impl Serialize) -> Value {
-    codec::value(mark)
+pub(crate) fn to_json(payload: &impl Serialize) -> Value {
+    codec::to_value(payload)
 }

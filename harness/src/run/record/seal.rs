@@ -15,7 +15,7 @@ use squall_checker::history::mark::EndReason;
 const TAIL_BYTES: u64 = 1 << 20;
 /// How much is truncated on a full disk to make space for the end event; at least a few blocks on
 /// any file system.
-const ROOM_BYTES: usize = 64 << 10;
+const TRUNCATE_BYTES: usize = 64 << 10;
 
 /// Appends an end event unless the history has one, and returns whether it did. A truncated last
 /// line is removed first.
@@ -32,16 +32,16 @@ pub fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<bool> {
     let complete = end_of_last_line(&tail).ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidData, "the history file has no complete line")
     })?;
-    if is_end(last_line(&tail[..complete])) {
+    if is_end_event(last_line(&tail[..complete])) {
         return Ok(false);
     }
-    match append(&mut file, start, &tail[..complete], reason, detail) {
+    match truncate_and_append_end(&mut file, start, &tail[..complete], reason, detail) {
         Err(error)
             if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::FileTooLarge) =>
         {
             let shorter =
-                end_of_last_line(&tail[..complete.saturating_sub(ROOM_BYTES)]).ok_or(error)?;
-            append(&mut file, start, &tail[..shorter], reason, detail)?;
+                end_of_last_line(&tail[..complete.saturating_sub(TRUNCATE_BYTES)]).ok_or(error)?;
+            truncate_and_append_end(&mut file, start, &tail[..shorter], reason, detail)?;
         }
         done => done?,
     }
@@ -49,7 +49,7 @@ pub fn seal(path: &Path, reason: EndReason, detail: &str) -> io::Result<bool> {
 }
 
 /// Truncates the file after `kept`, which begins at offset `start`, and appends the end event.
-fn append(
+fn truncate_and_append_end(
     file: &mut File,
     start: u64,
     kept: &[u8],
@@ -71,7 +71,7 @@ fn append(
 }
 
 fn end_of_last_line(bytes: &[u8]) -> Option<usize> {
-    bytes.iter().rposition(|byte| *byte == b'\n').map(|place| place + 1)
+    bytes.iter().rposition(|byte| *byte == b'\n').map(|index| index + 1)
 }
 
 /// Returns the last line of `bytes`, which must end with a newline.
@@ -80,7 +80,7 @@ fn last_line(bytes: &[u8]) -> &[u8] {
     line.rsplit(|byte| *byte == b'\n').next().unwrap_or(line)
 }
 
-fn is_end(line: &[u8]) -> bool {
+fn is_end_event(line: &[u8]) -> bool {
     let event: Value = serde_json::from_slice(line).unwrap_or_default();
     event["process"] == "harness" && event["f"] == "end"
 }
@@ -93,7 +93,7 @@ mod tests {
     const EVENT: &str =
         "{\"index\":4,\"time\":9,\"type\":\"invoke\",\"process\":0,\"f\":\"read\",\"key\":\"x\"}\n";
 
-    fn sealed(text: &str) -> (io::Result<bool>, String) {
+    fn seal_text(text: &str) -> (io::Result<bool>, String) {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let path = folder.path().join("history.jsonl");
         std::fs::write(&path, text).expect("the history can be written");
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_history_without_an_end_gets_one_after_its_last_complete_line() {
-        let (done, text) = sealed(&format!("{HEADER}{EVENT}{{\"index\":5,\"ti"));
+        let (done, text) = seal_text(&format!("{HEADER}{EVENT}{{\"index\":5,\"ti"));
         assert!(done.expect("it can be sealed"));
         let rest = text.strip_prefix(&format!("{HEADER}{EVENT}")).expect("complete lines stay");
         let mark: Value = serde_json::from_str(rest).expect("one line follows");
@@ -116,14 +116,14 @@ mod tests {
 
     #[test]
     fn a_history_with_an_end_is_left_alone() {
-        let (_, once) = sealed(HEADER);
-        let (done, twice) = sealed(&once);
+        let (_, once) = seal_text(HEADER);
+        let (done, twice) = seal_text(&once);
         assert!(!done.expect("it can be read"));
         assert_eq!(once, twice);
     }
 
     #[test]
-    fn what_holds_no_line_is_not_a_history() {
-        assert!(sealed("{\"squall_hist").0.is_err());
+    fn a_file_without_a_complete_line_is_an_error() {
+        assert!(seal_text("{\"squall_hist").0.is_err());
     }
 }

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
-use squall_checker::online::{Asked, Ended, Value};
-use squall_workloads::{Argument, Function, Outcome, Request, Seen};
+use squall_checker::online::{OnlineCompletion, OnlineRequest, OnlineValue};
+use squall_workloads::{
+    ClientFunction, ClientOutcome, ObservedValue, OperationArgument, StoreRequest,
+};
 
-use super::handle::Entry;
+use super::handle::RecorderEntry;
 
 /// Capacity of the tap, equal to that of the recorder's queue so that a full queue fits.
 const TAP_LINES: usize = super::handle::QUEUE_LINES;
@@ -27,7 +29,7 @@ pub enum TappedLine {
         /// The key that the operation accesses.
         key: Arc<str>,
         /// The requested function and its arguments.
-        asked: Asked,
+        asked: OnlineRequest,
         /// Timestamp on the run's clock.
         time_ns: u64,
     },
@@ -36,7 +38,7 @@ pub enum TappedLine {
         /// The process that invoked the operation.
         process: u64,
         /// The operation's outcome.
-        ended: Ended,
+        ended: OnlineCompletion,
         /// Timestamp on the run's clock.
         time_ns: u64,
     },
@@ -51,35 +53,35 @@ pub enum TappedLine {
 
 /// The sending end of a tap, owned by the recorder's writer thread.
 #[derive(Debug)]
-pub struct Tap {
+pub struct TapSender {
     lines: Option<SyncSender<TappedLine>>,
     fell_behind: Arc<AtomicBool>,
 }
 
 /// The receiving end of a tap, read by the online checker.
 #[derive(Debug)]
-pub struct Tapped {
+pub struct TapReceiver {
     lines: Receiver<TappedLine>,
     fell_behind: Arc<AtomicBool>,
 }
 
 /// Creates the two ends of a tap.
-pub fn tap() -> (Tap, Tapped) {
-    tap_of(TAP_LINES)
+pub fn tap() -> (TapSender, TapReceiver) {
+    tap_with_capacity(TAP_LINES)
 }
 
-fn tap_of(lines_max: usize) -> (Tap, Tapped) {
+fn tap_with_capacity(lines_max: usize) -> (TapSender, TapReceiver) {
     let (sender, lines) = sync_channel(lines_max);
     let fell_behind = Arc::<AtomicBool>::default();
-    let tap = Tap { lines: Some(sender), fell_behind: Arc::clone(&fell_behind) };
-    (tap, Tapped { lines, fell_behind })
+    let tap = TapSender { lines: Some(sender), fell_behind: Arc::clone(&fell_behind) };
+    (tap, TapReceiver { lines, fell_behind })
 }
 
-impl Tap {
+impl TapSender {
     /// Forwards an operation's entry to the online checker, closing the tap if it is full. Never
     /// blocks.
-    pub(super) fn offer(&mut self, index: u64, entry: &Entry, line: &[u8]) {
-        let (Some(lines), Some(line)) = (&self.lines, tapped(index, entry, line)) else {
+    pub(super) fn offer(&mut self, index: u64, entry: &RecorderEntry, line: &[u8]) {
+        let (Some(lines), Some(line)) = (&self.lines, to_tapped_line(index, entry, line)) else {
             return;
         };
         match lines.try_send(line) {
@@ -91,7 +93,7 @@ impl Tap {
     }
 }
 
-impl Tapped {
+impl TapReceiver {
     /// Blocks until the next line arrives. Returns `None` once the tap is closed.
     pub fn next(&self) -> Option<TappedLine> {
         self.lines.recv().ok()
@@ -103,69 +105,80 @@ impl Tapped {
     }
 }
 
-fn tapped(index: u64, entry: &Entry, line: &[u8]) -> Option<TappedLine> {
+fn to_tapped_line(index: u64, entry: &RecorderEntry, line: &[u8]) -> Option<TappedLine> {
     match entry {
-        Entry::Invoke { time_ns, process, request: Request::Operation(operation), .. } => {
-            Some(TappedLine::Invoke {
-                index,
-                process: *process,
-                key: Arc::clone(&operation.key),
-                asked: match (operation.f, operation.argument) {
-                    (Function::Read, _) => Asked::Read,
-                    (Function::Write, Argument::Value(value)) => {
-                        Asked::Write(Value::Integer(value))
-                    }
-                    (Function::Cas, Argument::Pair(expected, new)) => Asked::Cas {
-                        expected: expected.map_or(Value::Null, Value::Integer),
-                        new: Value::Integer(new),
-                    },
-                    _ => Asked::Other,
-                },
-                time_ns: *time_ns,
-            })
-        }
-        Entry::Complete {
+        RecorderEntry::Invoke {
             time_ns,
             process,
-            request: Request::Operation(operation),
+            request: StoreRequest::Operation(operation),
+            ..
+        } => Some(TappedLine::Invoke {
+            index,
+            process: *process,
+            key: Arc::clone(&operation.key),
+            asked: match (operation.f, operation.argument) {
+                (ClientFunction::Read, _) => OnlineRequest::Read,
+                (ClientFunction::Write, OperationArgument::Value(value)) => {
+                    OnlineRequest::Write(OnlineValue::Integer(value))
+                }
+                (ClientFunction::Cas, OperationArgument::Pair(expected, new)) => {
+                    OnlineRequest::Cas {
+                        expected: expected.map_or(OnlineValue::Null, OnlineValue::Integer),
+                        new: OnlineValue::Integer(new),
+                    }
+                }
+                _ => OnlineRequest::Other,
+            },
+            time_ns: *time_ns,
+        }),
+        RecorderEntry::Complete {
+            time_ns,
+            process,
+            request: StoreRequest::Operation(operation),
             outcome,
             ..
         } => {
             Some(TappedLine::Complete {
                 process: *process,
                 ended: match outcome {
-                    Outcome::Ok(seen) => Ended::Ok(match (seen, operation.argument) {
-                        // As in the history line, a completion without a result repeats the
-                        // invocation's value.
-                        (Seen::Nothing, Argument::Value(value)) => Value::Integer(value),
-                        _ => value_of(seen),
-                    }),
-                    Outcome::Failed(note) => match (&note.seen, operation.f) {
-                        (Some(seen), Function::Cas) => Ended::Differed(value_of(seen)),
-                        _ => Ended::Failed,
+                    ClientOutcome::Ok(observed) => {
+                        OnlineCompletion::Ok(match (observed, operation.argument) {
+                            // As in the history line, a completion without a result repeats the
+                            // invocation's value.
+                            (ObservedValue::Nothing, OperationArgument::Value(value)) => {
+                                OnlineValue::Integer(value)
+                            }
+                            _ => to_online_value(observed),
+                        })
+                    }
+                    ClientOutcome::Failed(note) => match (&note.seen, operation.f) {
+                        (Some(observed), ClientFunction::Cas) => {
+                            OnlineCompletion::Differed(to_online_value(observed))
+                        }
+                        _ => OnlineCompletion::Failed,
                     },
-                    Outcome::Unknown(_) => Ended::Unknown,
+                    ClientOutcome::Unknown(_) => OnlineCompletion::Unknown,
                 },
                 time_ns: *time_ns,
             })
         }
-        Entry::Invoke { time_ns, request: Request::Transaction(_), .. }
-        | Entry::Complete { time_ns, request: Request::Transaction(_), .. } => {
+        RecorderEntry::Invoke { time_ns, request: StoreRequest::Transaction(_), .. }
+        | RecorderEntry::Complete { time_ns, request: StoreRequest::Transaction(_), .. } => {
             Some(TappedLine::Transaction { line: line.into(), time_ns: *time_ns })
         }
-        Entry::Finding { .. }
-        | Entry::Told { .. }
-        | Entry::Fault { .. }
-        | Entry::Feed { .. }
-        | Entry::Close => None,
+        RecorderEntry::Finding { .. }
+        | RecorderEntry::Info { .. }
+        | RecorderEntry::Fault { .. }
+        | RecorderEntry::Feed { .. }
+        | RecorderEntry::Close => None,
     }
 }
 
-fn value_of(seen: &Seen) -> Value {
-    match seen {
-        Seen::Nothing => Value::Null,
-        Seen::Number(number) => Value::Integer(*number),
-        Seen::List(_) | Seen::Foreign(_) => Value::Foreign,
+fn to_online_value(observed: &ObservedValue) -> OnlineValue {
+    match observed {
+        ObservedValue::Nothing => OnlineValue::Null,
+        ObservedValue::Number(number) => OnlineValue::Integer(*number),
+        ObservedValue::List(_) | ObservedValue::Foreign(_) => OnlineValue::Foreign,
     }
 }
 
@@ -173,16 +186,16 @@ fn value_of(seen: &Seen) -> Value {
 mod tests {
     use std::sync::Arc;
 
-    use squall_checker::online::{Asked, Ended, Value};
-    use squall_workloads::{Operation, Outcome, Seen};
+    use squall_checker::online::{OnlineCompletion, OnlineRequest, OnlineValue};
+    use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue};
 
-    use super::{TappedLine, tap_of};
-    use crate::run::record::test_support::{bare_header, events};
+    use super::{TappedLine, tap_with_capacity};
+    use crate::run::record::test_support::{bare_header, read_events};
     use crate::run::record::{Recorder, RunClock};
 
-    fn record(lines_max: usize, operations: usize) -> (super::Tapped, Vec<u64>) {
+    fn record_reads(lines_max: usize, operations: usize) -> (super::TapReceiver, Vec<u64>) {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let (tap, tapped) = tap_of(lines_max);
+        let (tap, tapped) = tap_with_capacity(lines_max);
         let path = folder.path().join("history.jsonl");
         let recorder = Recorder::create_tapped(&path, &bare_header(), RunClock::start(), tap)
             .expect("the folder is empty");
@@ -192,23 +205,23 @@ mod tests {
         runtime.block_on(async {
             for _ in 0..operations {
                 let slot = handle.reserve().await.expect("the recorder runs");
-                let open = slot.invoke(3, Operation::read("k"), &Arc::from("n1"));
+                let open = slot.invoke(3, ClientOperation::read("k"), &Arc::from("n1"));
                 let returned_ns = open.invoked_ns();
-                open.complete(returned_ns, Outcome::Ok(Seen::Number(17)));
+                open.complete(returned_ns, ClientOutcome::Ok(ObservedValue::Number(17)));
             }
         });
         recorder.close().expect("the file can be written");
-        (tapped, events(&folder).iter().map(|event| event.index).collect())
+        (tapped, read_events(&folder).iter().map(|event| event.index).collect())
     }
 
     #[test]
-    fn passes_on_what_the_file_says_in_its_order() {
-        let (tapped, indexes) = record(100, 2);
+    fn forwards_operations_in_file_order() {
+        let (tapped, indexes) = record_reads(100, 2);
         assert_eq!(indexes, [0, 1, 2, 3]);
         let mut lines = std::iter::from_fn(|| tapped.next());
         let first = lines.next().expect("a line for each operation's line");
         assert!(
-            matches!(&first, TappedLine::Invoke { index: 0, process: 3, key, asked: Asked::Read, .. } if &**key == "k"),
+            matches!(&first, TappedLine::Invoke { index: 0, process: 3, key, asked: OnlineRequest::Read, .. } if &**key == "k"),
             "{first:?}"
         );
         let rest: Vec<TappedLine> = lines.collect();
@@ -216,7 +229,10 @@ mod tests {
             matches!(
                 rest[..],
                 [
-                    TappedLine::Complete { ended: Ended::Ok(Value::Integer(17)), .. },
+                    TappedLine::Complete {
+                        ended: OnlineCompletion::Ok(OnlineValue::Integer(17)),
+                        ..
+                    },
                     TappedLine::Invoke { index: 2, .. },
                     TappedLine::Complete { .. }
                 ]
@@ -228,7 +244,7 @@ mod tests {
 
     #[test]
     fn closes_rather_than_wait_and_the_file_misses_nothing() {
-        let (tapped, indexes) = record(3, 1_000);
+        let (tapped, indexes) = record_reads(3, 1_000);
         assert_eq!(indexes, (0..2_000).collect::<Vec<u64>>());
         assert_eq!(std::iter::from_fn(|| tapped.next()).count(), 3);
         assert!(tapped.fell_behind());

@@ -2,30 +2,29 @@
 
 use std::io::BufRead;
 
-use squall_checker::history::event::Event;
-use squall_checker::history::mark::Header;
+use squall_checker::history::event::HistoryEvent;
+use squall_checker::history::mark::HistoryHeader;
 use tempfile::TempDir;
 
 use super::{Recorder, RunClock};
 
 /// Returns a header with default values only.
-pub(crate) fn bare_header() -> Header {
+pub(crate) fn bare_header() -> HistoryHeader {
     serde_json::from_str(r#"{"squall_history":1}"#).expect("every other field has a default")
 }
 
 /// Creates a recorder that writes `history.jsonl` in a new temporary directory.
-pub(crate) fn recorder() -> (TempDir, Recorder) {
-    let folder = TempDir::new().expect("tests may write to the temporary folder");
+pub(crate) fn temp_recorder() -> (TempDir, Recorder) {
+    let dir = TempDir::new().expect("tests may write to the temporary folder");
     let recorder =
-        Recorder::create(&folder.path().join("history.jsonl"), &bare_header(), RunClock::start())
+        Recorder::create(&dir.path().join("history.jsonl"), &bare_header(), RunClock::start())
             .expect("the folder is empty");
-    (folder, recorder)
+    (dir, recorder)
 }
 
 /// Reads the events of the history in `dir`.
-pub(crate) fn events(folder: &TempDir) -> Vec<Event> {
-    let file =
-        std::fs::File::open(folder.path().join("history.jsonl")).expect("the recorder made it");
+pub(crate) fn read_events(dir: &TempDir) -> Vec<HistoryEvent> {
+    let file = std::fs::File::open(dir.path().join("history.jsonl")).expect("the recorder made it");
     let lines = std::io::BufReader::new(file).lines().skip(1);
     lines
         .map(|line| {

@@ -5,12 +5,14 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use squall_checker::history::event::{Event, EventType};
-use squall_checker::history::mark::{EndReason, FaultStage, Finding, Stage};
-use squall_workloads::{Argument, ErrorNote, Operation, Outcome, Seen};
+use squall_checker::history::event::{EventType, HistoryEvent};
+use squall_checker::history::mark::{EndReason, FaultStage, HarnessFinding, InjectionStage};
+use squall_workloads::{
+    ClientOperation, ClientOutcome, ObservedValue, OperationArgument, OperationError,
+};
 
-use super::test_support::{bare_header, events, recorder};
-use super::writer::Disk;
+use super::test_support::{bare_header, read_events, temp_recorder};
+use super::writer::HistorySink;
 use super::{Recorder, RecorderGone, RecorderHandle, RunClock};
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -22,65 +24,83 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// Records an operation with a duration of zero.
-async fn record(
+async fn record_operation(
     handle: &RecorderHandle,
     process: u64,
-    operation: &Operation,
-    outcome: Outcome,
+    operation: &ClientOperation,
+    outcome: ClientOutcome,
 ) -> Result<(), RecorderGone> {
-    let open = handle.reserve().await?.invoke(process, operation, &"n1".into());
-    let returned_ns = open.invoked_ns();
-    open.complete(returned_ns, outcome);
+    let pending = handle.reserve().await?.invoke(process, operation, &"n1".into());
+    let returned_ns = pending.invoked_ns();
+    pending.complete(returned_ns, outcome);
     Ok(())
 }
 
 #[test]
-fn writes_what_a_person_can_read() {
-    let (folder, recorder) = recorder();
+fn writes_human_readable_lines() {
+    let (dir, recorder) = temp_recorder();
     let handle = recorder.handle();
     let written = runtime().block_on(async {
-        record(&handle, 3, &Operation::write("k3", 17), Outcome::Ok(Seen::Nothing)).await?;
-        record(&handle, 1, &Operation::read("k3"), Outcome::Ok(Seen::Number(17))).await?;
-        record(
-            &handle,
-            1,
-            &Operation::read("k3"),
-            Outcome::Ok(Seen::Foreign("\u{1b}[2J\n\"".into())),
-        )
-        .await?;
-        record(&handle, 1, &Operation::read("k4"), Outcome::Ok(Seen::Nothing)).await?;
-        record(
-            &handle,
-            4,
-            &Operation::read("k3"),
-            Outcome::Failed(ErrorNote::new("no-quorum", "2 of 3")),
-        )
-        .await?;
-        record(
+        record_operation(
             &handle,
             3,
-            &Operation::write("k3", 18),
-            Outcome::Unknown(ErrorNote::new("timeout", "")),
+            &ClientOperation::write("k3", 17),
+            ClientOutcome::Ok(ObservedValue::Nothing),
+        )
+        .await?;
+        record_operation(
+            &handle,
+            1,
+            &ClientOperation::read("k3"),
+            ClientOutcome::Ok(ObservedValue::Number(17)),
+        )
+        .await?;
+        record_operation(
+            &handle,
+            1,
+            &ClientOperation::read("k3"),
+            ClientOutcome::Ok(ObservedValue::Foreign("\u{1b}[2J\n\"".into())),
+        )
+        .await?;
+        record_operation(
+            &handle,
+            1,
+            &ClientOperation::read("k4"),
+            ClientOutcome::Ok(ObservedValue::Nothing),
+        )
+        .await?;
+        record_operation(
+            &handle,
+            4,
+            &ClientOperation::read("k3"),
+            ClientOutcome::Failed(OperationError::new("no-quorum", "2 of 3")),
+        )
+        .await?;
+        record_operation(
+            &handle,
+            3,
+            &ClientOperation::write("k3", 18),
+            ClientOutcome::Unknown(OperationError::new("timeout", "")),
         )
         .await
     });
     assert_eq!(written, Ok(()));
-    let asked = FaultStage {
+    let skipped = FaultStage {
         id: 4,
-        stage: Stage::Skipped,
+        stage: InjectionStage::Skipped,
         asked: None,
         resolved: None,
         probe: None,
         reason: Some("n2 is down".into()),
     };
-    handle.fault("kill", asked);
-    handle.finding(Finding::Stall { worst_ms: 3 });
-    handle.finding(Finding::End { reason: EndReason::Complete, detail: None });
+    handle.fault("kill", skipped);
+    handle.finding(HarnessFinding::Stall { worst_ms: 3 });
+    handle.finding(HarnessFinding::End { reason: EndReason::Complete, detail: None });
     let recorded = recorder.close().expect("the file can be written");
 
-    let text = std::fs::read_to_string(folder.path().join("history.jsonl")).expect("it was closed");
+    let text = std::fs::read_to_string(dir.path().join("history.jsonl")).expect("it was closed");
     assert_eq!((recorded.events, recorded.bytes), (15, text.len() as u64));
-    let timeless: Vec<String> = text.lines().skip(1).map(without_time).collect();
+    let timeless: Vec<String> = text.lines().skip(1).map(mask_time).collect();
     insta::assert_snapshot!(timeless.join("\n"), @r#"
     {"index":0,"time":T,"type":"invoke","process":3,"f":"write","key":"k3","value":17,"node":"n1"}
     {"index":1,"time":T,"type":"ok","process":3,"f":"write","key":"k3","value":17,"node":"n1"}
@@ -101,16 +121,16 @@ fn writes_what_a_person_can_read() {
 }
 
 /// Replaces the number after `"time":` with `T`.
-fn without_time(line: &str) -> String {
+fn mask_time(line: &str) -> String {
     let (before, after) = line.split_once("\"time\":").expect("every line has a time");
-    let digits = after.find(|letter: char| !letter.is_ascii_digit()).expect("the line goes on");
+    let digits = after.find(|c: char| !c.is_ascii_digit()).expect("the line goes on");
     format!("{before}\"time\":T{}", &after[digits..])
 }
 
 #[test]
-fn the_header_tells_what_the_clock_showed_at_time_0() {
-    let folder = tempfile::TempDir::new().expect("tests may write to the temporary folder");
-    let path = folder.path().join("history.jsonl");
+fn the_header_records_the_origin_of_the_clock() {
+    let dir = tempfile::TempDir::new().expect("tests may write to the temporary folder");
+    let path = dir.path().join("history.jsonl");
     let clock = RunClock::start();
     let origin_ns = clock.origin_ns();
     Recorder::create(&path, &bare_header(), clock)
@@ -128,16 +148,16 @@ fn the_header_tells_what_the_clock_showed_at_time_0() {
 
 #[test]
 fn never_writes_over_an_older_history() {
-    let (folder, recorder) = recorder();
+    let (dir, recorder) = temp_recorder();
     let again =
-        Recorder::create(&folder.path().join("history.jsonl"), &bare_header(), RunClock::start());
+        Recorder::create(&dir.path().join("history.jsonl"), &bare_header(), RunClock::start());
     assert_eq!(again.err().map(|error| error.kind()), Some(io::ErrorKind::AlreadyExists));
     recorder.close().expect("the file can be written");
 }
 
 /// Records concurrent clients of a mutex-protected register and returns the history's events.
-fn record_concurrent_load(n_clients: u64, n_operations: u64) -> Vec<Event> {
-    let (folder, recorder) = recorder();
+fn record_concurrent_load(n_clients: u64, n_operations: u64) -> Vec<HistoryEvent> {
+    let (dir, recorder) = temp_recorder();
     let store = Arc::new(Mutex::new(None::<i64>));
     let runtime = runtime();
     let clients: Vec<_> = (0..n_clients)
@@ -147,22 +167,22 @@ fn record_concurrent_load(n_clients: u64, n_operations: u64) -> Vec<Event> {
                 for count in 0..n_operations {
                     let value = i64::try_from(count * n_clients + client + 1).expect("small");
                     let operation = if count % 2 == 0 {
-                        Operation::write("k", value)
+                        ClientOperation::write("k", value)
                     } else {
-                        Operation::read("k")
+                        ClientOperation::read("k")
                     };
-                    let open = handle.reserve().await?.invoke(client, &operation, &"n1".into());
+                    let pending = handle.reserve().await?.invoke(client, &operation, &"n1".into());
                     let seen = {
                         let mut register = store.lock().expect("no holder panics");
                         match operation.argument {
-                            Argument::Value(value) => {
+                            OperationArgument::Value(value) => {
                                 *register = Some(value);
-                                Seen::Nothing
+                                ObservedValue::Nothing
                             }
-                            _ => register.map_or(Seen::Nothing, Seen::Number),
+                            _ => register.map_or(ObservedValue::Nothing, ObservedValue::Number),
                         }
                     };
-                    open.complete(handle.clock().now_ns(), Outcome::Ok(seen));
+                    pending.complete(handle.clock().now_ns(), ClientOutcome::Ok(seen));
                 }
                 Ok::<(), RecorderGone>(())
             })
@@ -172,7 +192,7 @@ fn record_concurrent_load(n_clients: u64, n_operations: u64) -> Vec<Event> {
         runtime.block_on(client).expect("no client panics").expect("the recorder is there");
     }
     recorder.close().expect("the file can be written");
-    events(&folder)
+    read_events(&dir)
 }
 
 #[test]
@@ -218,33 +238,33 @@ fn a_full_queue_delays_operations_and_loses_none() {
 }
 
 #[test]
-fn room_that_was_not_used_comes_back() {
-    let (folder, recorder) = recorder();
+fn unused_queue_reservations_are_released() {
+    let (dir, recorder) = temp_recorder();
     let handle = recorder.handle();
     runtime().block_on(async {
         for _ in 0..super::QUEUE_LINES {
             drop(handle.reserve().await);
         }
         let slot = handle.reserve().await.expect("the recorder is there");
-        drop(slot.invoke(0, Operation::read("k"), &"n1".into()));
+        drop(slot.invoke(0, ClientOperation::read("k"), &"n1".into()));
     });
     assert_eq!(recorder.close().expect("the file can be written").events, 1);
-    assert_eq!(events(&folder).len(), 1, "an operation that was dropped stays open");
+    assert_eq!(read_events(&dir).len(), 1, "an operation that was dropped stays open");
 }
 
 /// A mock disk that, like a file system, accepts a partial write and then fails as full.
 struct SmallDisk {
-    left: usize,
+    free_bytes: usize,
     file: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Write for SmallDisk {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.left == 0 {
+        if self.free_bytes == 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let taken = bytes.len().min(self.left);
-        self.left -= taken;
+        let taken = bytes.len().min(self.free_bytes);
+        self.free_bytes -= taken;
         self.file.lock().expect("no holder panics").extend_from_slice(&bytes[..taken]);
         Ok(taken)
     }
@@ -254,7 +274,7 @@ impl Write for SmallDisk {
     }
 }
 
-impl Disk for SmallDisk {
+impl HistorySink for SmallDisk {
     fn sync(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -263,15 +283,20 @@ impl Disk for SmallDisk {
 #[test]
 fn a_full_disk_ends_the_recording_with_a_usable_prefix() {
     let file = Arc::new(Mutex::new(Vec::new()));
-    let disk = SmallDisk { left: 10_000, file: Arc::clone(&file) };
-    let recorder = Recorder::onto(Box::new(disk), &bare_header(), RunClock::start(), None)
+    let disk = SmallDisk { free_bytes: 10_000, file: Arc::clone(&file) };
+    let recorder = Recorder::from_sink(Box::new(disk), &bare_header(), RunClock::start(), None)
         .expect("the header fits");
     let (handle, mut failed) = (recorder.handle(), recorder.failed());
     let ended = runtime().block_on(async {
         let load = async {
-            while record(&handle, 0, &Operation::write("k", 1), Outcome::Ok(Seen::Nothing))
-                .await
-                .is_ok()
+            while record_operation(
+                &handle,
+                0,
+                &ClientOperation::write("k", 1),
+                ClientOutcome::Ok(ObservedValue::Nothing),
+            )
+            .await
+            .is_ok()
             {}
         };
         tokio::time::timeout(Duration::from_secs(20), async {
@@ -291,28 +316,35 @@ fn a_full_disk_ends_the_recording_with_a_usable_prefix() {
     assert_eq!(file.len(), 10_000, "nothing is written after the first error");
     let text = std::str::from_utf8(&file).expect("JSON is text");
     let lines: Vec<&str> = text.split('\n').collect();
-    let (cut, whole) = lines.split_last().expect("there is a header");
-    assert!(serde_json::from_str::<Event>(cut).is_err(), "the last line is cut: {cut}");
-    assert!(whole[1..].iter().all(|line| serde_json::from_str::<Event>(line).is_ok()));
+    let (truncated, complete) = lines.split_last().expect("there is a header");
+    assert!(
+        serde_json::from_str::<HistoryEvent>(truncated).is_err(),
+        "the last line is cut: {truncated}"
+    );
+    assert!(complete[1..].iter().all(|line| serde_json::from_str::<HistoryEvent>(line).is_ok()));
 }
 
 #[test]
-fn pens_that_outlive_the_recorder_do_no_harm() {
-    let (folder, recorder) = recorder();
+fn handles_that_outlive_the_recorder_write_nothing() {
+    let (dir, recorder) = temp_recorder();
     let handle = recorder.handle();
-    handle.finding(Finding::Phase { name: "storm".into() });
+    handle.finding(HarnessFinding::Phase { name: "storm".into() });
     recorder.close().expect("the file can be written");
-    handle.finding(Finding::Phase { name: "late".into() });
-    let late =
-        runtime().block_on(record(&handle, 0, &Operation::read("k"), Outcome::Ok(Seen::Nothing)));
+    handle.finding(HarnessFinding::Phase { name: "late".into() });
+    let late = runtime().block_on(record_operation(
+        &handle,
+        0,
+        &ClientOperation::read("k"),
+        ClientOutcome::Ok(ObservedValue::Nothing),
+    ));
     assert_eq!(late, Err(RecorderGone));
-    assert_eq!(events(&folder).len(), 1);
+    assert_eq!(read_events(&dir).len(), 1);
 }
 
 #[test]
 fn a_recorder_that_is_dropped_still_writes_what_it_has() {
-    let (folder, recorder) = recorder();
-    recorder.handle().finding(Finding::Phase { name: "storm".into() });
+    let (dir, recorder) = temp_recorder();
+    recorder.handle().finding(HarnessFinding::Phase { name: "storm".into() });
     drop(recorder);
-    assert_eq!(events(&folder).len(), 1);
+    assert_eq!(read_events(&dir).len(), 1);
 }

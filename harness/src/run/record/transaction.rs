@@ -1,36 +1,38 @@
 //! Converts transactions to history events in Jepsen's format.
 
 use serde_json::{Map, Value, json};
-use squall_checker::history::event::{Event, EventType, Process};
-use squall_workloads::{Micro, Outcome, Purpose, Seen, Transaction};
+use squall_checker::history::event::{EventProcess, EventType, HistoryEvent};
+use squall_workloads::{
+    ClientMicroOp, ClientOutcome, ClientTransaction, ObservedValue, TransactionPurpose,
+};
 
 /// Builds the invocation event of `transaction`, or its completion event if `completion` gives the
 /// outcome and the values that the micro-operations observed.
-pub(crate) fn event(
+pub(crate) fn to_event(
     (index, time): (u64, u64),
     process: u64,
-    transaction: &Transaction,
+    transaction: &ClientTransaction,
     node: &str,
-    ended: Option<(&Outcome, &[Seen])>,
-) -> Event {
-    let (kind, seen, note) = match ended {
+    completion: Option<(&ClientOutcome, &[ObservedValue])>,
+) -> HistoryEvent {
+    let (kind, observed, note) = match completion {
         None => (EventType::Invoke, &[][..], None),
-        Some((Outcome::Ok(_), seen)) => (EventType::Ok, seen, None),
-        Some((Outcome::Failed(note), _)) => (EventType::Fail, &[][..], Some(note)),
-        Some((Outcome::Unknown(note), _)) => (EventType::Info, &[][..], Some(note)),
+        Some((ClientOutcome::Ok(_), observed)) => (EventType::Ok, observed, None),
+        Some((ClientOutcome::Failed(note), _)) => (EventType::Fail, &[][..], Some(note)),
+        Some((ClientOutcome::Unknown(note), _)) => (EventType::Info, &[][..], Some(note)),
     };
     let error = note.map(|note| match note.message.is_empty() {
         true => json!({ "kind": note.kind }),
         false => json!({ "kind": note.kind, "message": note.message }),
     });
-    Event {
+    HistoryEvent {
         index,
         time,
         kind,
-        process: Process::Client(process),
-        f: name(transaction).into(),
-        key: alone(transaction).map(|micro| micro.key().to_string()),
-        value: value(transaction, seen),
+        process: EventProcess::Client(process),
+        f: function_name(transaction).into(),
+        key: standalone_micro_op(transaction).map(|micro| micro.key().to_string()),
+        value: event_value(transaction, observed),
         node: Some(node.into()),
         error,
         extra: Map::default(),
@@ -38,124 +40,138 @@ pub(crate) fn event(
 }
 
 /// Returns the `f` field of a transaction's event.
-fn name(transaction: &Transaction) -> &'static str {
+fn function_name(transaction: &ClientTransaction) -> &'static str {
     match transaction.purpose() {
-        Purpose::Transfer { .. } => "transfer",
-        Purpose::Balances { .. } => "read",
-        _ => alone(transaction).map_or("txn", |micro| match micro {
-            Micro::Enqueue { .. } => "enqueue",
-            Micro::Dequeue { .. } => "dequeue",
-            Micro::Drain { .. } => "drain",
-            Micro::Acquire { .. } => "acquire",
+        TransactionPurpose::Transfer { .. } => "transfer",
+        TransactionPurpose::Balances { .. } => "read",
+        _ => standalone_micro_op(transaction).map_or("txn", |micro| match micro {
+            ClientMicroOp::Enqueue { .. } => "enqueue",
+            ClientMicroOp::Dequeue { .. } => "dequeue",
+            ClientMicroOp::Drain { .. } => "drain",
+            ClientMicroOp::Acquire { .. } => "acquire",
             _ => "release",
         }),
     }
 }
 
 /// Returns the only micro-operation of a queue or lock operation; `None` for real transactions.
-pub(crate) fn alone(transaction: &Transaction) -> Option<&Micro> {
-    transaction.micros().first().filter(|_| *transaction.purpose() == Purpose::Alone)
+pub(crate) fn standalone_micro_op(transaction: &ClientTransaction) -> Option<&ClientMicroOp> {
+    transaction.micro_ops().first().filter(|_| *transaction.purpose() == TransactionPurpose::Alone)
 }
 
 /// Returns the `value` field of a transaction's event. `observed` is empty unless it succeeded.
-fn value(transaction: &Transaction, seen: &[Seen]) -> Value {
+fn event_value(transaction: &ClientTransaction, observed: &[ObservedValue]) -> Value {
     match transaction.purpose() {
-        Purpose::Transfer { from, to, amount } => {
+        TransactionPurpose::Transfer { from, to, amount } => {
             json!({ "from": &**from, "to": &**to, "amount": amount })
         }
-        Purpose::Balances { .. } if seen.is_empty() => Value::Null,
-        Purpose::Alone => match transaction.micros() {
-            [Micro::Enqueue { value, .. }] => json!(value),
-            _ => seen.first().map_or(Value::Null, json_of),
+        TransactionPurpose::Balances { .. } if observed.is_empty() => Value::Null,
+        TransactionPurpose::Alone => match transaction.micro_ops() {
+            [ClientMicroOp::Enqueue { value, .. }] => json!(value),
+            _ => observed.first().map_or(Value::Null, observed_to_json),
         },
-        Purpose::Balances { opening } => {
-            let balance = |seen: &Seen| match seen {
-                Seen::Nothing => json!(opening),
-                other => json_of(other),
+        TransactionPurpose::Balances { opening } => {
+            let balance = |observed: &ObservedValue| match observed {
+                ObservedValue::Nothing => json!(opening),
+                other => observed_to_json(other),
             };
-            let accounts = transaction.micros().iter().map(|micro| micro.key().to_string());
-            Value::Object(accounts.zip(seen.iter().map(balance)).collect())
+            let accounts = transaction.micro_ops().iter().map(|micro| micro.key().to_string());
+            Value::Object(accounts.zip(observed.iter().map(balance)).collect())
         }
         _ => {
-            let micros = transaction.micros().iter().enumerate();
-            micros.map(|(place, micro)| step(micro, seen.get(place))).collect()
+            let micros = transaction.micro_ops().iter().enumerate();
+            micros.map(|(index, micro)| micro_op_to_json(micro, observed.get(index))).collect()
         }
     }
 }
 
-fn step(micro: &Micro, seen: Option<&Seen>) -> Value {
+fn micro_op_to_json(micro: &ClientMicroOp, observed: Option<&ObservedValue>) -> Value {
     let key = &**micro.key();
     match micro {
-        Micro::Write { value, .. } => json!(["w", key, value]),
-        Micro::Append { value, .. } => json!(["append", key, value]),
-        Micro::Add { amount, .. } => json!(["add", key, amount]),
-        _ => json!(["r", key, seen.map_or(Value::Null, json_of)]),
+        ClientMicroOp::Write { value, .. } => json!(["w", key, value]),
+        ClientMicroOp::Append { value, .. } => json!(["append", key, value]),
+        ClientMicroOp::Add { amount, .. } => json!(["add", key, amount]),
+        _ => json!(["r", key, observed.map_or(Value::Null, observed_to_json)]),
     }
 }
 
-fn json_of(seen: &Seen) -> Value {
-    match seen {
-        Seen::Nothing => Value::Null,
-        Seen::Number(number) => json!(number),
-        Seen::List(items) => json!(items),
-        Seen::Foreign(text) => json!(text),
+fn observed_to_json(observed: &ObservedValue) -> Value {
+    match observed {
+        ObservedValue::Nothing => Value::Null,
+        ObservedValue::Number(number) => json!(number),
+        ObservedValue::List(items) => json!(items),
+        ObservedValue::Foreign(text) => json!(text),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use squall_workloads::ErrorNote;
+    use squall_workloads::OperationError;
 
     use super::*;
 
-    fn text(transaction: &Transaction, ended: Option<(&Outcome, &[Seen])>) -> String {
-        let event = event((7, 9), 3, transaction, "n1", ended);
+    fn event_json(
+        transaction: &ClientTransaction,
+        completion: Option<(&ClientOutcome, &[ObservedValue])>,
+    ) -> String {
+        let event = to_event((7, 9), 3, transaction, "n1", completion);
         serde_json::to_string(&event).expect("an event has string keys")
     }
 
     #[test]
     fn a_transaction_has_jepsens_shape() {
-        let transaction = Transaction::new([
-            Micro::Append { key: "x".into(), value: 1 },
-            Micro::ReadList { key: "x".into() },
-            Micro::Write { key: "y".into(), value: 3 },
-            Micro::Read { key: "z".into() },
+        let transaction = ClientTransaction::new([
+            ClientMicroOp::Append { key: "x".into(), value: 1 },
+            ClientMicroOp::ReadList { key: "x".into() },
+            ClientMicroOp::Write { key: "y".into(), value: 3 },
+            ClientMicroOp::Read { key: "z".into() },
         ]);
-        let asked = text(&transaction, None);
+        let invoked = event_json(&transaction, None);
         assert!(
-            asked.contains(r#""f":"txn","value":[["append","x",1],["r","x",null],["w","y",3],["r","z",null]],"node":"n1""#),
-            "{asked}"
+            invoked.contains(r#""f":"txn","value":[["append","x",1],["r","x",null],["w","y",3],["r","z",null]],"node":"n1""#),
+            "{invoked}"
         );
-        let seen = [Seen::Nothing, Seen::List(vec![1]), Seen::Nothing, Seen::Number(5)];
-        let done = text(&transaction, Some((&Outcome::Ok(Seen::Nothing), &seen)));
+        let observed = [
+            ObservedValue::Nothing,
+            ObservedValue::List(vec![1]),
+            ObservedValue::Nothing,
+            ObservedValue::Number(5),
+        ];
+        let done =
+            event_json(&transaction, Some((&ClientOutcome::Ok(ObservedValue::Nothing), &observed)));
         assert!(done.contains(r#"[["append","x",1],["r","x",[1]],["w","y",3],["r","z",5]]"#));
-        let failed = Outcome::Failed(ErrorNote::new("conflict", ""));
-        let failed = text(&transaction, Some((&failed, &[])));
+        let failed = ClientOutcome::Failed(OperationError::new("conflict", ""));
+        let failed = event_json(&transaction, Some((&failed, &[])));
         assert!(failed.contains(r#""type":"fail""#) && failed.contains(r#"{"kind":"conflict"}"#));
     }
 
     #[test]
     fn an_operation_on_a_queue_or_a_lock_has_its_own_name() {
-        let enqueue = Transaction::alone(Micro::Enqueue { key: "q0".into(), value: 7 });
-        let asked = text(&enqueue, None);
-        assert!(asked.contains(r#""f":"enqueue","key":"q0","value":7"#), "{asked}");
-        let drain = Transaction::alone(Micro::Drain { key: "q0".into() });
-        let seen = [Seen::List(vec![7, 9])];
-        let done = text(&drain, Some((&Outcome::Ok(Seen::Nothing), &seen)));
+        let enqueue = ClientTransaction::from_single_op(ClientMicroOp::Enqueue {
+            key: "q0".into(),
+            value: 7,
+        });
+        let invoked = event_json(&enqueue, None);
+        assert!(invoked.contains(r#""f":"enqueue","key":"q0","value":7"#), "{invoked}");
+        let drain = ClientTransaction::from_single_op(ClientMicroOp::Drain { key: "q0".into() });
+        let observed = [ObservedValue::List(vec![7, 9])];
+        let done =
+            event_json(&drain, Some((&ClientOutcome::Ok(ObservedValue::Nothing), &observed)));
         assert!(done.contains(r#""f":"drain","key":"q0","value":[7,9]"#), "{done}");
-        let release = Transaction::alone(Micro::Release { key: "l0".into() });
-        assert!(text(&release, None).contains(r#""f":"release","key":"l0","value":null"#));
+        let release =
+            ClientTransaction::from_single_op(ClientMicroOp::Release { key: "l0".into() });
+        assert!(event_json(&release, None).contains(r#""f":"release","key":"l0","value":null"#));
     }
 
     #[test]
-    fn a_bank_shows_every_balance_also_of_an_account_that_nobody_used() {
-        let transfer = Transaction::transfer("a1".into(), "a2".into(), 5, 100);
-        let asked = text(&transfer, None);
-        assert!(asked.contains(r#""f":"transfer","value":{"amount":5,"from":"a1","to":"a2"}"#));
-        let read = Transaction::balances(["a1".into(), "a2".into()], 100);
-        assert!(text(&read, None).contains(r#""f":"read","value":null"#));
-        let seen = [Seen::Number(95), Seen::Nothing];
-        let done = text(&read, Some((&Outcome::Ok(Seen::Nothing), &seen)));
+    fn a_bank_read_includes_the_balance_of_unused_accounts() {
+        let transfer = ClientTransaction::transfer("a1".into(), "a2".into(), 5, 100);
+        let invoked = event_json(&transfer, None);
+        assert!(invoked.contains(r#""f":"transfer","value":{"amount":5,"from":"a1","to":"a2"}"#));
+        let read = ClientTransaction::balances(["a1".into(), "a2".into()], 100);
+        assert!(event_json(&read, None).contains(r#""f":"read","value":null"#));
+        let observed = [ObservedValue::Number(95), ObservedValue::Nothing];
+        let done = event_json(&read, Some((&ClientOutcome::Ok(ObservedValue::Nothing), &observed)));
         assert!(done.contains(r#""value":{"a1":95,"a2":100}"#), "{done}");
     }
 }

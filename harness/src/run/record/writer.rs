@@ -9,131 +9,133 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, watch};
 
-use super::handle::Entry;
-use super::tap::Tap;
-use super::{Recorded, line};
+use super::handle::RecorderEntry;
+use super::tap::TapSender;
+use super::{RecordingStats, line};
 
 /// Interval between polls of the queue, and so the most that a killed harness loses. At 200,000
 /// operations per second, 8,000 lines (an eighth of the queue) accumulate in this time.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Buffer size at which a write is issued even if more entries are queued. Larger writes are no
 /// faster.
-const PIECE_BYTES: usize = 256 * 1024;
+const FLUSH_BYTES: usize = 256 * 1024;
 
 /// While draining the queue, capacity is released after every this many lines.
-const GIVE_BACK_LINES: usize = 1024;
+const RELEASE_BATCH_LINES: usize = 1024;
 
 /// The destination of a history; a file except in tests.
-pub(super) trait Disk: Write + Send {
+pub(super) trait HistorySink: Write + Send {
     /// Makes all previous writes durable.
     fn sync(&mut self) -> io::Result<()>;
 }
 
-impl Disk for File {
+impl HistorySink for File {
     fn sync(&mut self) -> io::Result<()> {
         self.sync_all()
     }
 }
 
 /// The state of the thread that writes the history file.
-pub(super) struct Writer {
-    disk: Box<dyn Disk>,
-    queue: Receiver<Entry>,
-    room: Arc<Semaphore>,
-    failing: watch::Sender<Option<String>>,
-    tap: Option<Tap>,
-    piece: Vec<u8>,
-    recorded: Recorded,
+pub(super) struct RecorderThread {
+    sink: Box<dyn HistorySink>,
+    queue: Receiver<RecorderEntry>,
+    capacity: Arc<Semaphore>,
+    failure: watch::Sender<Option<String>>,
+    tap: Option<TapSender>,
+    buffer: Vec<u8>,
+    stats: RecordingStats,
 }
 
 /// The state of the queue after it has been drained.
 #[derive(PartialEq, Eq)]
-enum Look {
+enum DrainResult {
     /// More entries may follow.
-    Emptied,
+    Empty,
     /// The recorder has been closed.
     Closed,
 }
 
-impl Writer {
+impl RecorderThread {
     pub(super) fn new(
-        disk: Box<dyn Disk>,
+        sink: Box<dyn HistorySink>,
         header_bytes: u64,
-        queue: Receiver<Entry>,
-        room: Arc<Semaphore>,
-        failing: watch::Sender<Option<String>>,
-        tap: Option<Tap>,
-    ) -> Writer {
-        let recorded = Recorded { events: 0, bytes: header_bytes };
-        Writer {
-            disk,
+        queue: Receiver<RecorderEntry>,
+        capacity: Arc<Semaphore>,
+        failure: watch::Sender<Option<String>>,
+        tap: Option<TapSender>,
+    ) -> RecorderThread {
+        let stats = RecordingStats { events: 0, bytes: header_bytes };
+        RecorderThread {
+            sink,
             queue,
-            room,
-            failing,
+            capacity,
+            failure,
             tap,
-            piece: Vec::with_capacity(2 * PIECE_BYTES),
-            recorded,
+            buffer: Vec::with_capacity(2 * FLUSH_BYTES),
+            stats,
         }
     }
 
     /// Writes until the recorder is closed or a write fails. No operation can start afterwards.
-    pub(super) fn run(mut self) -> io::Result<Recorded> {
-        let result = self.write_all();
+    pub(super) fn run(mut self) -> io::Result<RecordingStats> {
+        let result = self.write_until_closed();
         // Publish the error before closing the semaphore: clients look it up as soon as they see
         // that.
         if let Err(error) = &result {
             tracing::error!(%error, "cannot continue writing the history file");
             // There is no receiver if the run is already over.
-            let _ = self.failing.send(Some(error.to_string()));
+            let _ = self.failure.send(Some(error.to_string()));
         }
-        self.room.close();
-        result.map(|()| self.recorded)
+        self.capacity.close();
+        result.map(|()| self.stats)
     }
 
-    fn write_all(&mut self) -> io::Result<()> {
+    fn write_until_closed(&mut self) -> io::Result<()> {
         loop {
-            let look = self.take_lines()?;
-            self.hand_over()?;
-            if look == Look::Closed {
-                return self.disk.sync();
+            let state = self.drain_queue()?;
+            self.flush_buffer()?;
+            if state == DrainResult::Closed {
+                return self.sink.sync();
             }
             // Unparked early when the recorder closes or a client waits for capacity.
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::park_timeout(POLL_INTERVAL);
         }
     }
 
-    fn take_lines(&mut self) -> io::Result<Look> {
+    fn drain_queue(&mut self) -> io::Result<DrainResult> {
         let mut lines = 0;
         let end = loop {
             match self.queue.try_recv() {
-                Ok(Entry::Close) | Err(TryRecvError::Disconnected) => break Look::Closed,
-                Err(TryRecvError::Empty) => break Look::Emptied,
+                Ok(RecorderEntry::Close) | Err(TryRecvError::Disconnected) => {
+                    break DrainResult::Closed;
+                }
+                Err(TryRecvError::Empty) => break DrainResult::Empty,
                 Ok(entry) => {
-                    let begin = self.piece.len();
-                    line::append(&mut self.piece, self.recorded.events, &entry);
+                    let begin = self.buffer.len();
+                    line::append_entry(&mut self.buffer, self.stats.events, &entry);
                     if let Some(tap) = &mut self.tap {
-                        tap.offer(self.recorded.events, &entry, &self.piece[begin..]);
+                        tap.offer(self.stats.events, &entry, &self.buffer[begin..]);
                     }
-                    self.recorded.events += 1;
-                    lines += usize::from(entry.took_room());
+                    self.stats.events += 1;
+                    lines += usize::from(entry.uses_capacity());
                 }
             }
-            if lines == GIVE_BACK_LINES {
-                self.room.add_permits(std::mem::take(&mut lines));
+            if lines == RELEASE_BATCH_LINES {
+                self.capacity.add_permits(std::mem::take(&mut lines));
             }
-            if self.piece.len() >= PIECE_BYTES {
-                self.hand_over()?;
+            if self.buffer.len() >= FLUSH_BYTES {
+                self.flush_buffer()?;
             }
         };
-        self.room.add_permits(lines);
+        self.capacity.add_permits(lines);
         Ok(end)
     }
 
-    fn hand_over(&mut self) -> io::Result<()> {
-        self.disk.write_all(&self.piece)?;
-        self.recorded.bytes += self.piece.len() as u64;
-        self.piece.clear();
+    fn flush_buffer(&mut self) -> io::Result<()> {
+        self.sink.write_all(&self.buffer)?;
+        self.stats.bytes += self.buffer.len() as u64;
+        self.buffer.clear();
         Ok(())
     }
 }

@@ -1,31 +1,34 @@
 //! Adapts the built-in quorum store to the simulator.
 
-use squall_node::bugs::Planted;
-use squall_node::members::{Members, NodeIndex, Text};
-use squall_node::message::{Outcome as Answer, RequestBody};
-use squall_node::quorum::{QuorumConfig, QuorumCore, VersionScheme};
-use squall_node::ring::{Ring, VNODES_DEFAULT};
-use squall_workloads::{Argument, Ended, ErrorNote, Function, Outcome, Request, Seen};
+use squall_node::bugs::PlantedBug;
+use squall_node::members::{MemberTable, NodeIndex, SharedStr};
+use squall_node::message::{ReplyBody, RequestBody};
+use squall_node::quorum::{QuorumConfig, QuorumCore, VersioningScheme};
+use squall_node::ring::{HashRing, VNODES_DEFAULT};
+use squall_workloads::{
+    ClientFunction, ClientOutcome, ObservedValue, OperationArgument, OperationError, RequestResult,
+    StoreRequest,
+};
 
-use super::Store;
+use super::SimStore;
 use crate::plan::node_names;
-use crate::systems::quorum::{Settings, Versions, siblings};
+use crate::systems::quorum::{QuorumSettings, VersionSchemeOption, siblings_to_list};
 
 /// The configuration of a simulated quorum cluster.
-pub(in crate::sim) struct Quorum {
+pub(in crate::sim) struct SimQuorumStore {
     /// One configuration per node.
     configs: Vec<QuorumConfig>,
-    ring: Ring,
+    ring: HashRing,
 }
 
-impl Quorum {
+impl SimQuorumStore {
     /// # Errors
     /// If a setting is invalid; the message names it.
-    pub(in crate::sim) fn new(settings: &Settings) -> Result<Quorum, String> {
+    pub(in crate::sim) fn new(settings: &QuorumSettings) -> Result<SimQuorumStore, String> {
         let names = node_names(settings.nodes);
-        let members = Members::new(names.iter().map(String::as_str))?;
-        let planted = Planted::new(settings.bug)?;
-        let domains: Vec<Text> = members
+        let members = MemberTable::new(names.iter().map(String::as_str))?;
+        let planted = PlantedBug::new(settings.bug)?;
+        let domains: Vec<SharedStr> = members
             .names()
             .iter()
             .filter_map(|name| settings.domains.get(&**name))
@@ -38,15 +41,15 @@ impl Quorum {
             w: settings.w as usize,
             write_back: settings.write_back,
             versions: match settings.versions {
-                Versions::Quorum => VersionScheme::Quorum,
-                Versions::WallClock => VersionScheme::WallClock,
-                Versions::CoordinatorLocal => VersionScheme::CoordinatorLocal,
-                Versions::Hlc => VersionScheme::Hlc,
-                Versions::Vector => VersionScheme::Vector,
+                VersionSchemeOption::Quorum => VersioningScheme::Quorum,
+                VersionSchemeOption::WallClock => VersioningScheme::WallClock,
+                VersionSchemeOption::CoordinatorLocal => VersioningScheme::CoordinatorLocal,
+                VersionSchemeOption::Hlc => VersioningScheme::Hlc,
+                VersionSchemeOption::Vector => VersioningScheme::Vector,
             },
             version_read: settings.extras.version_read,
             digest_reads: settings.extras.digest_reads,
-            upkeep: settings.extras.upkeep(),
+            upkeep: settings.extras.to_maintenance_config(),
             clock_offset_ms: settings
                 .clock_offset_ms
                 .get(members.name(me).as_ref())
@@ -62,63 +65,71 @@ impl Quorum {
         };
         let configs: Vec<QuorumConfig> = members.indices().map(config).collect();
         configs[0].check()?;
-        let ring = Ring::new(&members, VNODES_DEFAULT).spread_over(&domains);
-        Ok(Quorum { configs, ring })
+        let ring = HashRing::new(&members, VNODES_DEFAULT).with_failure_domains(&domains);
+        Ok(SimQuorumStore { configs, ring })
     }
 }
 
-impl Store for Quorum {
+impl SimStore for SimQuorumStore {
     type Core = QuorumCore;
 
-    fn members(&self) -> &Members {
+    fn members(&self) -> &MemberTable {
         &self.configs[0].members
     }
 
-    fn maker(&self, _seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> QuorumCore> {
+    fn core_factory(&self, _seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> QuorumCore> {
         let (configs, ring) = (self.configs.clone(), self.ring.clone());
-        Box::new(move |at, life| {
-            QuorumCore::with_ring(configs[usize::from(at.0)].clone(), ring.clone(), life)
+        Box::new(move |at, incarnation| {
+            QuorumCore::with_ring(configs[usize::from(at.0)].clone(), ring.clone(), incarnation)
         })
     }
 
     fn replicas(&self, key: &str) -> Option<Vec<String>> {
-        let homes = self.ring.homes(key, self.configs[0].n);
+        let homes = self.ring.home_replicas(key, self.configs[0].n);
         Some(homes.into_iter().map(|home| self.members().name(home).to_string()).collect())
     }
 
-    fn request(&self, request: &Request) -> RequestBody {
+    fn encode_request(&self, request: &StoreRequest) -> RequestBody {
         // This store has no transactions and refuses even an empty one.
-        let Request::Operation(operation) = request else {
+        let StoreRequest::Operation(operation) = request else {
             return RequestBody::Transaction { parts: Vec::new() };
         };
         let key = operation.key.clone();
         match operation.argument {
-            Argument::Value(value) => RequestBody::Put { key, value: value.to_string().into() },
-            Argument::None if operation.f == Function::Write => RequestBody::Delete { key },
-            Argument::None | Argument::Pair(..) => RequestBody::Get { key },
+            OperationArgument::Value(value) => {
+                RequestBody::Put { key, value: value.to_string().into() }
+            }
+            OperationArgument::None if operation.f == ClientFunction::Write => {
+                RequestBody::Delete { key }
+            }
+            OperationArgument::None | OperationArgument::Pair(..) => RequestBody::Get { key },
         }
     }
 
-    fn ended(&self, request: &Request, answer: Answer) -> Ended {
+    fn decode_response(&self, request: &StoreRequest, response: ReplyBody) -> RequestResult {
         let f = match request.operation() {
             Ok(operation) => operation.f,
-            Err(note) => return (Outcome::Failed(note), Vec::new()),
+            Err(note) => return (ClientOutcome::Failed(note), Vec::new()),
         };
-        let outcome = match (answer, f) {
-            (Answer::Value { value, .. }, Function::Read) => {
-                Outcome::Ok(Seen::from_text(value.as_deref()))
+        let outcome = match (response, f) {
+            (ReplyBody::Value { value, .. }, ClientFunction::Read) => {
+                ClientOutcome::Ok(ObservedValue::from_text(value.as_deref()))
             }
-            (Answer::Siblings { values }, Function::Read) => {
-                Outcome::Ok(siblings(values.iter().map(|sibling| sibling.value.as_deref())))
+            (ReplyBody::Siblings { values }, ClientFunction::Read) => ClientOutcome::Ok(
+                siblings_to_list(values.iter().map(|sibling| sibling.value.as_deref())),
+            ),
+            (ReplyBody::Stored { .. }, ClientFunction::Write) => {
+                ClientOutcome::Ok(ObservedValue::Nothing)
             }
-            (Answer::Stored { .. }, Function::Write) => Outcome::Ok(Seen::Nothing),
-            (Answer::Failed { kind, message, .. }, _) => {
-                Outcome::Failed(ErrorNote::new(kind.to_string(), message.to_string()))
+            (ReplyBody::Failed { kind, message, .. }, _) => {
+                ClientOutcome::Failed(OperationError::new(kind.to_string(), message.to_string()))
             }
-            (Answer::Unknown { kind, message }, _) => {
-                Outcome::Unknown(ErrorNote::new(kind.to_string(), message.to_string()))
+            (ReplyBody::Unknown { kind, message }, _) => {
+                ClientOutcome::Unknown(OperationError::new(kind.to_string(), message.to_string()))
             }
-            (other, _) => Outcome::Unknown(ErrorNote::new("wrong-reply", format!("{other:?}"))),
+            (other, _) => {
+                ClientOutcome::Unknown(OperationError::new("wrong-reply", format!("{other:?}")))
+            }
         };
         (outcome, Vec::new())
     }
@@ -130,34 +141,38 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use clap::Parser;
-    use squall_node::cli::{NodeCommand, Store as Command};
+    use squall_node::cli::{RunNodeCommand, StoreSubcommand};
 
-    use squall_node::quorum::Upkeep;
+    use squall_node::quorum::MaintenanceConfig;
 
     use super::*;
-    use crate::systems::quorum_extras::Extras;
+    use crate::systems::quorum_extras::QuorumExtras;
     use crate::systems::{Member, NodeFiles, Peers, SystemPlan};
 
     #[derive(Parser)]
-    struct Program {
+    struct QuorumNodeCli {
         #[command(flatten)]
-        node: NodeCommand,
+        node: RunNodeCommand,
     }
 
     #[test]
     fn a_simulated_node_has_the_parameters_of_a_started_one() {
-        let settings = Settings {
+        let settings = QuorumSettings {
             nodes: 5,
             n: 3,
             r: 1,
             w: 3,
             write_back: false,
-            versions: Versions::WallClock,
+            versions: VersionSchemeOption::WallClock,
             clock_offset_ms: BTreeMap::from([("n2".into(), -7)]),
             domains: (1..=5)
                 .map(|number| (format!("n{number}"), format!("rack{}", number % 3)))
                 .collect(),
-            extras: Extras { digest_reads: true, anti_entropy_ms: Some(70), ..Extras::DEFAULT },
+            extras: QuorumExtras {
+                digest_reads: true,
+                anti_entropy_ms: Some(70),
+                ..QuorumExtras::DEFAULT
+            },
             bug: None,
         };
         let member = |number: u8| Member {
@@ -169,11 +184,12 @@ mod tests {
         let system = SystemPlan::Quorum(settings.clone()).open().unwrap();
         let command = system.command(&members[1], Peers::from(&members[..]), &files);
         // The first argument, `node`, takes the place of the program name.
-        let Command::Quorum(args) = Program::try_parse_from(&command.args).unwrap().node.store
+        let StoreSubcommand::Quorum(args) =
+            QuorumNodeCli::try_parse_from(&command.args).unwrap().node.store
         else {
             panic!("a quorum node was asked for");
         };
-        let config = &Quorum::new(&settings).unwrap().configs[1];
+        let config = &SimQuorumStore::new(&settings).unwrap().configs[1];
         assert_eq!(config.members.name(config.me).as_ref(), args.node.id);
         assert_eq!((config.n, config.r, config.w), (args.n, args.r, args.w));
         assert_eq!(
@@ -184,7 +200,7 @@ mod tests {
             (config.digest_reads, config.version_read),
             (args.digest_reads, args.version_read)
         );
-        let upkeep = Upkeep {
+        let upkeep = MaintenanceConfig {
             anti_entropy_ms: args.anti_entropy_ms,
             hints: args.hints,
             reaping: args.reaping,

@@ -2,33 +2,35 @@
 //! same code as for real clients, in `systems/raft.rs`.
 
 use serde_json::Value;
-use squall_node::bugs::Planted;
-use squall_node::members::{Members, NodeIndex, Text};
-use squall_node::message::{Outcome as Answer, Part as NodePart, RequestBody};
-use squall_node::raft::{RaftConfig, RaftCore, Reads as Served};
-use squall_workloads::{Ended, Outcome, Request as Asked};
+use squall_node::bugs::PlantedBug;
+use squall_node::members::{MemberTable, NodeIndex, SharedStr};
+use squall_node::message::{ReplyBody, RequestBody, TransactionPart};
+use squall_node::raft::{RaftConfig, RaftCore, RaftReadMode};
+use squall_workloads::{ClientOutcome, RequestResult, StoreRequest};
 
-use super::Store;
+use super::SimStore;
 use crate::plan::node_names;
-use crate::systems::raft::{Reads, Settings, conclude, error_note, with_request};
-use crate::systems::wire::{Note, Part, Reply, Request};
+use crate::systems::raft::{
+    RaftSettings, ReadModeOption, to_completion, to_error_note, with_wire_request,
+};
+use crate::systems::wire::{WireErrorDetails, WireMicroOp, WireReply, WireRequest};
 
 /// The configuration of a simulated Raft cluster.
-pub(in crate::sim) struct Raft {
-    settings: Settings,
-    members: Members,
-    planted: Planted,
+pub(in crate::sim) struct SimRaftStore {
+    settings: RaftSettings,
+    members: MemberTable,
+    planted: PlantedBug,
 }
 
-impl Raft {
+impl SimRaftStore {
     /// # Errors
     /// If a setting is invalid; the message names it.
-    pub(in crate::sim) fn new(settings: &Settings) -> Result<Raft, String> {
+    pub(in crate::sim) fn new(settings: &RaftSettings) -> Result<SimRaftStore, String> {
         let names = node_names(settings.nodes);
-        let raft = Raft {
+        let raft = SimRaftStore {
             settings: settings.clone(),
-            planted: Planted::new(settings.bug)?,
-            members: Members::new(names.iter().map(String::as_str))?,
+            planted: PlantedBug::new(settings.bug)?,
+            members: MemberTable::new(names.iter().map(String::as_str))?,
         };
         raft.config(NodeIndex(0), 0).check()?;
         Ok(raft)
@@ -44,9 +46,9 @@ impl Raft {
             voters: self.members.names().iter().cloned().collect(),
             join: false,
             reads: match self.settings.reads {
-                Reads::ReadIndex => Served::ReadIndex,
-                Reads::Lease => Served::Lease,
-                Reads::Local => Served::Local,
+                ReadModeOption::ReadIndex => RaftReadMode::ReadIndex,
+                ReadModeOption::Lease => RaftReadMode::Lease,
+                ReadModeOption::Local => RaftReadMode::Local,
             },
             snapshot_every: u64::from(self.settings.snapshot_every),
             // The defaults of the node's command line; a test checks that they match.
@@ -59,17 +61,19 @@ impl Raft {
     }
 }
 
-impl Store for Raft {
+impl SimStore for SimRaftStore {
     type Core = RaftCore;
 
-    fn members(&self) -> &Members {
+    fn members(&self) -> &MemberTable {
         &self.members
     }
 
-    fn maker(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> RaftCore> {
+    fn core_factory(&self, seed: u64) -> Box<dyn Fn(NodeIndex, u64) -> RaftCore> {
         let configs: Vec<RaftConfig> =
             self.members.indices().map(|me| self.config(me, seed)).collect();
-        Box::new(move |at, life| RaftCore::new(configs[usize::from(at.0)].clone(), life, seed))
+        Box::new(move |at, incarnation| {
+            RaftCore::new(configs[usize::from(at.0)].clone(), incarnation, seed)
+        })
     }
 
     fn is_leader(&self, core: &RaftCore) -> bool {
@@ -80,89 +84,91 @@ impl Store for Raft {
         true
     }
 
-    fn request(&self, request: &Asked) -> RequestBody {
+    fn encode_request(&self, request: &StoreRequest) -> RequestBody {
         let mut body = None;
-        with_request(request, |request| body = Some(body_of(request)));
+        with_wire_request(request, |request| body = Some(to_request_body(request)));
         body.expect("each request takes one message")
     }
 
-    fn ended(&self, request: &Asked, answer: Answer) -> Ended {
-        match reply_of(answer) {
-            Reply::Unknown(note) => (Outcome::Unknown(error_note(note)), Vec::new()),
-            reply => conclude(request, reply),
+    fn decode_response(&self, request: &StoreRequest, response: ReplyBody) -> RequestResult {
+        match to_wire_reply(response) {
+            WireReply::Unknown(note) => (ClientOutcome::Unknown(to_error_note(note)), Vec::new()),
+            reply => to_completion(request, reply),
         }
     }
 }
 
 /// Converts a transaction's micro-operation from the client's wire type to the node's.
-fn part_of(part: &Part<'_>) -> NodePart {
+fn to_node_part(part: &WireMicroOp<'_>) -> TransactionPart {
     match part {
-        Part::Get { key } => NodePart::Get { key: (*key).into() },
-        Part::Put { key, value } => {
-            NodePart::Put { key: (*key).into(), value: value.as_str().into() }
+        WireMicroOp::Get { key } => TransactionPart::Get { key: (*key).into() },
+        WireMicroOp::Put { key, value } => {
+            TransactionPart::Put { key: (*key).into(), value: value.as_str().into() }
         }
-        Part::Append { key, value } => {
-            NodePart::Append { key: (*key).into(), value: value.as_str().into() }
+        WireMicroOp::Append { key, value } => {
+            TransactionPart::Append { key: (*key).into(), value: value.as_str().into() }
         }
-        Part::Add { key, amount, opening } => {
-            NodePart::Add { key: (*key).into(), amount: *amount, opening: *opening }
+        WireMicroOp::Add { key, amount, opening } => {
+            TransactionPart::Add { key: (*key).into(), amount: *amount, opening: *opening }
         }
     }
 }
 
 /// Converts a request from the client's wire type to the node's.
-fn body_of(request: &Request<'_>) -> RequestBody {
+fn to_request_body(request: &WireRequest<'_>) -> RequestBody {
     match *request {
-        Request::Get { key } => RequestBody::Get { key: key.into() },
-        Request::Put { key, value } => RequestBody::Put { key: key.into(), value: value.into() },
-        Request::Cas { key, expect, value } => RequestBody::Cas {
+        WireRequest::Get { key } => RequestBody::Get { key: key.into() },
+        WireRequest::Put { key, value } => {
+            RequestBody::Put { key: key.into(), value: value.into() }
+        }
+        WireRequest::Cas { key, expect, value } => RequestBody::Cas {
             key: key.into(),
             expect: expect.map(Into::into),
             value: value.into(),
         },
-        Request::Delete { key } => RequestBody::Delete { key: key.into() },
-        Request::Append { key, value } => {
+        WireRequest::Delete { key } => RequestBody::Delete { key: key.into() },
+        WireRequest::Append { key, value } => {
             RequestBody::Append { key: key.into(), value: value.into() }
         }
-        Request::Transaction { parts } => {
-            RequestBody::Transaction { parts: parts.iter().map(part_of).collect() }
+        WireRequest::Transaction { parts } => {
+            RequestBody::Transaction { parts: parts.iter().map(to_node_part).collect() }
         }
-        Request::Session {} => RequestBody::Session {},
-        Request::Change { add, remove } => RequestBody::Change {
+        WireRequest::Session {} => RequestBody::Session {},
+        WireRequest::Change { add, remove } => RequestBody::Change {
             add: add.iter().map(|name| name.as_str().into()).collect(),
             remove: remove.iter().map(|name| name.as_str().into()).collect(),
         },
-        Request::Transfer { to } => RequestBody::Transfer { to: to.into() },
-        Request::Status {} => RequestBody::Status {},
-        Request::Replicas { key } => RequestBody::Replicas { key: key.into() },
+        WireRequest::Transfer { to } => RequestBody::Transfer { to: to.into() },
+        WireRequest::Status {} => RequestBody::Status {},
+        WireRequest::Replicas { key } => RequestBody::Replicas { key: key.into() },
     }
 }
 
 /// Converts a node's response to the client's wire type. Covers only replies to workload requests.
-fn reply_of(answer: Answer) -> Reply {
-    let note = |kind: &str, message: &str, leader: Option<String>| Note {
+fn to_wire_reply(response: ReplyBody) -> WireReply {
+    let note = |kind: &str, message: &str, leader: Option<String>| WireErrorDetails {
         kind: kind.to_owned(),
         message: message.to_owned(),
         leader,
     };
-    match answer {
-        Answer::Value { value, .. } => {
-            Reply::Value { value: value.map(|value| value.to_string()), version: Value::Null }
+    match response {
+        ReplyBody::Value { value, .. } => {
+            WireReply::Value { value: value.map(|value| value.to_string()), version: Value::Null }
         }
-        Answer::Stored { .. } => Reply::Stored { version: Value::Null },
-        Answer::Cas { swapped, seen, .. } => {
-            Reply::Cas { swapped, seen: seen.map(|seen| seen.to_string()) }
+        ReplyBody::Stored { .. } => WireReply::Stored { version: Value::Null },
+        ReplyBody::Cas { swapped, seen, .. } => {
+            WireReply::Cas { swapped, seen: seen.map(|seen| seen.to_string()) }
         }
-        Answer::Transaction { committed, seen, .. } => {
-            let text = |seen: Option<Text>| seen.map(|seen| seen.to_string());
-            Reply::Transaction { committed, seen: seen.into_iter().map(text).collect() }
+        ReplyBody::Transaction { committed, seen, .. } => {
+            let text = |seen: Option<SharedStr>| seen.map(|seen| seen.to_string());
+            WireReply::Transaction { committed, seen: seen.into_iter().map(text).collect() }
         }
-        Answer::Session { id } => Reply::Session { id },
-        Answer::Failed { kind, message, leader } => {
-            Reply::Failed(note(&kind, &message, leader.map(|leader| leader.to_string())))
+        ReplyBody::Session { id } => WireReply::Session { id },
+        ReplyBody::Failed { kind, message, leader } => {
+            WireReply::Failed(note(&kind, &message, leader.map(|leader| leader.to_string())))
         }
-        Answer::Unknown { kind, message } => Reply::Unknown(note(&kind, &message, None)),
-        other => Reply::Unknown(note("wrong-reply", &format!("{other:?}"), None)),
+        ReplyBody::Unknown { kind, message } => WireReply::Unknown(note(&kind, &message, None)),
+        other => WireReply::Unknown(note("wrong-reply", &format!("{other:?}"), None)),
     }
 }
 
@@ -171,20 +177,21 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use clap::Parser;
-    use squall_node::cli::{NodeCommand, Store as Command};
+    use squall_node::cli::{RunNodeCommand, StoreSubcommand};
 
     use super::*;
     use crate::systems::{Member, NodeFiles, Peers, SystemPlan};
 
     #[derive(Parser)]
-    struct Program {
+    struct RaftNodeCli {
         #[command(flatten)]
-        node: NodeCommand,
+        node: RunNodeCommand,
     }
 
     #[test]
     fn a_simulated_node_has_the_parameters_of_a_started_one() {
-        let settings = Settings { nodes: 3, reads: Reads::Lease, snapshot_every: 77, bug: None };
+        let settings =
+            RaftSettings { nodes: 3, reads: ReadModeOption::Lease, snapshot_every: 77, bug: None };
         let member = |number: u8| Member {
             id: format!("n{number}"),
             address: Ipv4Addr::new(10, 77, 0, number),
@@ -193,10 +200,12 @@ mod tests {
         let files = NodeFiles { data: "data".into(), trace: "trace".into(), gate: None };
         let system = SystemPlan::Raft(settings.clone()).open().unwrap();
         let command = system.command(&members[1], Peers::from(&members[..]), &files);
-        let Command::Raft(args) = Program::try_parse_from(&command.args).unwrap().node.store else {
+        let StoreSubcommand::Raft(args) =
+            RaftNodeCli::try_parse_from(&command.args).unwrap().node.store
+        else {
             panic!("a Raft node was asked for");
         };
-        let config = Raft::new(&settings).unwrap().config(NodeIndex(1), 7);
+        let config = SimRaftStore::new(&settings).unwrap().config(NodeIndex(1), 7);
         assert_eq!((config.member.as_ref(), config.join), (args.node.id.as_str(), args.join));
         assert!(args.voters.is_empty() && config.voters.len() == 3);
         assert_eq!((config.reads, config.snapshot_every), (args.reads, args.snapshot_every));

@@ -1,43 +1,43 @@
 //! Simulated runs of the quorum store with sound and unsound settings.
 
 use squall_checker::trace::NodeTraces;
-use squall_nemeses::fault::partition::{Partition, Shape};
-use squall_nemeses::fault::process::{Kill, Pause};
+use squall_nemeses::fault::partition::{PartitionFault, PartitionShape};
+use squall_nemeses::fault::process::{KillFault, PauseFault};
 use squall_nemeses::{Fault, TargetChoice};
-use squall_node::trace::TraceEvent;
+use squall_node::trace::NodeTraceEvent;
 
 use super::*;
 use crate::plan::{Injection, WorkloadPlan};
-use crate::systems::quorum::{Settings, Versions};
-use crate::systems::quorum_extras::{Extras, Reaping};
+use crate::systems::quorum::{QuorumSettings, VersionSchemeOption};
+use crate::systems::quorum_extras::{QuorumExtras, ReapingOption};
 
-pub(super) const SOUND: Settings = Settings {
+pub(super) const SOUND: QuorumSettings = QuorumSettings {
     nodes: 3,
     n: 3,
     r: 2,
     w: 2,
     write_back: true,
-    versions: Versions::Quorum,
+    versions: VersionSchemeOption::Quorum,
     clock_offset_ms: BTreeMap::new(),
     domains: BTreeMap::new(),
-    extras: Extras::DEFAULT,
+    extras: QuorumExtras::DEFAULT,
     bug: None,
 };
 
-fn quorum(settings: &Settings, faults: &[&str], seed: u64) -> Plan {
-    plan(
+fn quorum_plan(settings: &QuorumSettings, faults: &[&str], seed: u64) -> Plan {
+    generate_plan(
         SystemPlan::Quorum(settings.clone()),
         Bind::Node,
-        Kind::Register,
-        Retry::None,
+        WorkloadKind::Register,
+        RetryPolicy::None,
         faults,
         seed,
     )
 }
 
 /// Generates a plan in which 20 % of the writes are deletes.
-fn deleting(settings: &Settings, seed: u64) -> Plan {
-    let mut plan = quorum(settings, &STORM, seed);
+fn plan_with_deletes(settings: &QuorumSettings, seed: u64) -> Plan {
+    let mut plan = quorum_plan(settings, &FAULT_KINDS, seed);
     let WorkloadPlan::Register(options) = &mut plan.workload else {
         panic!("registers were asked for");
     };
@@ -46,204 +46,241 @@ fn deleting(settings: &Settings, seed: u64) -> Plan {
 }
 
 /// Asserts that the run of every seed is valid. Returns the counts of maintenance events.
-fn check_valid(settings: &Settings, seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, usize> {
-    let mut done = BTreeMap::new();
+fn assert_seeds_valid(
+    settings: &QuorumSettings,
+    seeds: std::ops::Range<u64>,
+) -> BTreeMap<&'static str, usize> {
+    let mut counts = BTreeMap::new();
     for seed in seeds {
-        let report = run(&quorum(settings, &STORM, seed));
-        assert_eq!(verdict(&report), Verdict::Valid, "seed {seed}:\n{}", said(&report));
-        assert!(completed(&report) >= 500, "seed {seed}: {:?}", outcomes(&report));
-        count_upkeep(&report, &mut done);
+        let report = run_plan(&quorum_plan(settings, &FAULT_KINDS, seed));
+        assert_eq!(verdict(&report), Verdict::Valid, "seed {seed}:\n{}", findings_text(&report));
+        assert!(count_completed(&report) >= 500, "seed {seed}: {:?}", count_outcomes(&report));
+        count_maintenance_events(&report, &mut counts);
     }
-    done
+    counts
 }
 
 /// Counts the traces' reap, hint and repair events, and the gets that saw siblings.
-fn count_upkeep(report: &SimReport, done: &mut BTreeMap<&'static str, usize>) {
+fn count_maintenance_events(report: &SimReport, counts: &mut BTreeMap<&'static str, usize>) {
     for entry in report.logs.iter().flat_map(|log| log.entries()) {
         let name = match &entry.event {
-            TraceEvent::Reap { .. } => "reap",
-            TraceEvent::HintStore { .. } => "hint stored",
-            TraceEvent::HintSend { .. } => "hint sent",
-            TraceEvent::Repair { .. } => "repair",
-            TraceEvent::Get { replies, .. }
+            NodeTraceEvent::Reap { .. } => "reap",
+            NodeTraceEvent::HintStore { .. } => "hint stored",
+            NodeTraceEvent::HintSend { .. } => "hint sent",
+            NodeTraceEvent::Repair { .. } => "repair",
+            NodeTraceEvent::Get { replies, .. }
                 if replies.iter().any(|reply| !reply.siblings.is_empty()) =>
             {
                 "siblings"
             }
             _ => continue,
         };
-        *done.entry(name).or_default() += 1;
+        *counts.entry(name).or_default() += 1;
     }
 }
 
-fn is_found(settings: &Settings, world: &World, seed: u64) -> bool {
-    verdict(&run_in(&quorum(settings, &STORM, seed), world.clone())) == Verdict::Invalid
+fn is_run_invalid(settings: &QuorumSettings, world: &SimEnvironment, seed: u64) -> bool {
+    verdict(&run_plan_in(&quorum_plan(settings, &FAULT_KINDS, seed), world.clone()))
+        == Verdict::Invalid
 }
 
 #[test]
-fn majorities_are_valid_under_the_storm() {
-    check_valid(&SOUND, 0..seeds(100));
+fn majorities_are_valid_under_faults() {
+    assert_seeds_valid(&SOUND, 0..seed_count(100));
 }
 
 #[test]
-fn other_sound_quorums_are_valid_under_the_storm() {
-    let five = Settings { nodes: 5, ..SOUND };
-    check_valid(&five, 0..seeds(20));
-    check_valid(&Settings { r: 3, ..SOUND }, 0..seeds(20));
-    check_valid(&Settings { n: 5, r: 3, w: 3, ..five }, 0..seeds(20));
+fn other_sound_quorums_are_valid_under_faults() {
+    let five = QuorumSettings { nodes: 5, ..SOUND };
+    assert_seeds_valid(&five, 0..seed_count(20));
+    assert_seeds_valid(&QuorumSettings { r: 3, ..SOUND }, 0..seed_count(20));
+    assert_seeds_valid(&QuorumSettings { n: 5, r: 3, w: 3, ..five }, 0..seed_count(20));
 }
 
 #[test]
-fn wall_clocks_that_agree_are_valid_under_the_storm() {
-    let wall_clock = Settings { versions: Versions::WallClock, ..SOUND };
-    check_valid(&wall_clock, 0..seeds(20));
+fn wall_clocks_that_agree_are_valid_under_faults() {
+    let wall_clock = QuorumSettings { versions: VersionSchemeOption::WallClock, ..SOUND };
+    assert_seeds_valid(&wall_clock, 0..seed_count(20));
 }
 
 #[test]
-fn upkeep_and_digest_reads_leave_a_sound_store_valid_under_the_storm() {
-    let extras = Extras { digest_reads: true, anti_entropy_ms: Some(50), ..Extras::DEFAULT };
-    let done = check_valid(&Settings { nodes: 5, extras, ..SOUND }, 0..seeds(15));
+fn hints_repair_and_digest_reads_keep_a_sound_store_valid() {
+    let extras =
+        QuorumExtras { digest_reads: true, anti_entropy_ms: Some(50), ..QuorumExtras::DEFAULT };
+    let counts =
+        assert_seeds_valid(&QuorumSettings { nodes: 5, extras, ..SOUND }, 0..seed_count(15));
     for what in ["hint stored", "hint sent", "repair"] {
-        assert!(done.get(what).is_some_and(|times| *times > 20), "{what}: {done:?}");
+        assert!(counts.get(what).is_some_and(|times| *times > 20), "{what}: {counts:?}");
     }
-    let nothing = Extras { anti_entropy_ms: Some(0), no_hints: true, ..Extras::DEFAULT };
-    let done = check_valid(&Settings { extras: nothing, ..SOUND }, 0..seeds(10));
-    assert!(done.is_empty(), "{done:?}");
+    let nothing =
+        QuorumExtras { anti_entropy_ms: Some(0), no_hints: true, ..QuorumExtras::DEFAULT };
+    let counts =
+        assert_seeds_valid(&QuorumSettings { extras: nothing, ..SOUND }, 0..seed_count(10));
+    assert!(counts.is_empty(), "{counts:?}");
 }
 
 #[test]
-fn deleted_keys_are_valid_under_the_storm_while_their_tombstones_are_reaped() {
-    let extras = Extras { reap_after_ms: Some(50), anti_entropy_ms: Some(50), ..Extras::DEFAULT };
-    let sound = Settings { extras, ..SOUND };
-    let mut done = BTreeMap::new();
+fn deletes_are_valid_under_faults_while_tombstones_are_reaped() {
+    let extras = QuorumExtras {
+        reap_after_ms: Some(50),
+        anti_entropy_ms: Some(50),
+        ..QuorumExtras::DEFAULT
+    };
+    let sound = QuorumSettings { extras, ..SOUND };
+    let mut counts = BTreeMap::new();
     for settings in [
         sound.clone(),
-        Settings { nodes: 5, ..sound.clone() },
-        Settings { nodes: 4, n: 4, r: 3, w: 3, ..sound.clone() },
-        Settings { nodes: 5, n: 5, r: 3, w: 3, ..sound },
+        QuorumSettings { nodes: 5, ..sound.clone() },
+        QuorumSettings { nodes: 4, n: 4, r: 3, w: 3, ..sound.clone() },
+        QuorumSettings { nodes: 5, n: 5, r: 3, w: 3, ..sound },
     ] {
-        for seed in 0..seeds(10) {
-            let report = run(&deleting(&settings, seed));
-            assert_eq!(verdict(&report), Verdict::Valid, "seed {seed}:\n{}", said(&report));
-            count_upkeep(&report, &mut done);
+        for seed in 0..seed_count(10) {
+            let report = run_plan(&plan_with_deletes(&settings, seed));
+            assert_eq!(
+                verdict(&report),
+                Verdict::Valid,
+                "seed {seed}:\n{}",
+                findings_text(&report)
+            );
+            count_maintenance_events(&report, &mut counts);
         }
     }
-    assert!(done.get("reap").is_some_and(|times| *times > 50), "{done:?}");
+    assert!(counts.get("reap").is_some_and(|times| *times > 50), "{counts:?}");
 }
 
 #[test]
-fn tombstones_that_go_by_age_let_deleted_values_come_back() {
-    let extras =
-        Extras { reaping: Some(Reaping::Grace), reap_after_ms: Some(50), ..Extras::DEFAULT };
-    let settings = Settings { extras, ..SOUND };
+fn reaping_tombstones_by_age_resurrects_deleted_values() {
+    let extras = QuorumExtras {
+        reaping: Some(ReapingOption::Grace),
+        reap_after_ms: Some(50),
+        ..QuorumExtras::DEFAULT
+    };
+    let settings = QuorumSettings { extras, ..SOUND };
     assert_found(3, 20, |seed| {
-        verdict(&run_in(&deleting(&settings, seed), slow())) == Verdict::Invalid
+        verdict(&run_plan_in(&plan_with_deletes(&settings, seed), slow_network()))
+            == Verdict::Invalid
     });
 }
 
 #[test]
-fn hybrid_clocks_and_vectors_are_valid_under_the_storm() {
-    check_valid(&Settings { nodes: 5, versions: Versions::Hlc, ..SOUND }, 0..seeds(40));
-    let vectors = Settings { nodes: 5, versions: Versions::Vector, ..SOUND };
-    let done = check_valid(&vectors, 0..seeds(40));
-    assert!(done.get("siblings").is_some_and(|times| *times > 20), "{done:?}");
+fn hybrid_clocks_and_vectors_are_valid_under_faults() {
+    assert_seeds_valid(
+        &QuorumSettings { nodes: 5, versions: VersionSchemeOption::Hlc, ..SOUND },
+        0..seed_count(40),
+    );
+    let vectors = QuorumSettings { nodes: 5, versions: VersionSchemeOption::Vector, ..SOUND };
+    let counts = assert_seeds_valid(&vectors, 0..seed_count(40));
+    assert!(counts.get("siblings").is_some_and(|times| *times > 20), "{counts:?}");
 }
 
 #[test]
-fn hybrid_clocks_that_differ_are_found_unless_replicas_are_asked_first() {
-    let world = World {
+fn skewed_hybrid_clocks_are_invalid_unless_versions_are_read_first() {
+    let world = SimEnvironment {
         wall_skew_ns: vec![0, 100_000_000, -100_000_000, 50_000_000, 0],
-        ..World::default()
+        ..SimEnvironment::default()
     };
-    let hlc = Settings { nodes: 5, versions: Versions::Hlc, ..SOUND };
-    assert_found(5, 20, |seed| is_found(&hlc, &world, seed));
-    let extras = Extras { version_read: true, ..Extras::DEFAULT };
-    let asking = Settings { extras, ..hlc };
-    assert_eq!((0..20).find(|seed| is_found(&asking, &world, *seed)), None);
+    let hlc = QuorumSettings { nodes: 5, versions: VersionSchemeOption::Hlc, ..SOUND };
+    assert_found(5, 20, |seed| is_run_invalid(&hlc, &world, seed));
+    let extras = QuorumExtras { version_read: true, ..QuorumExtras::DEFAULT };
+    let with_version_read = QuorumSettings { extras, ..hlc };
+    assert_eq!((0..20).find(|seed| is_run_invalid(&with_version_read, &world, *seed)), None);
 }
 
 #[test]
-fn vectors_over_quorums_that_do_not_meet_are_found() {
-    let settings = Settings { r: 1, w: 1, versions: Versions::Vector, ..SOUND };
-    assert_found(10, 20, |seed| is_found(&settings, &slow(), seed));
+fn vectors_with_non_overlapping_quorums_are_found_invalid() {
+    let settings = QuorumSettings { r: 1, w: 1, versions: VersionSchemeOption::Vector, ..SOUND };
+    assert_found(10, 20, |seed| is_run_invalid(&settings, &slow_network(), seed));
 }
 
 #[test]
-fn one_reply_and_one_acknowledgement_are_found() {
+fn read_and_write_quorums_of_one_are_found_invalid() {
     assert_found(15, 20, |seed| {
-        is_found(&Settings { r: 1, w: 1, ..SOUND }, &World::default(), seed)
+        is_run_invalid(&QuorumSettings { r: 1, w: 1, ..SOUND }, &SimEnvironment::default(), seed)
     });
 }
 
 /// R + W > N holds, but a majority may miss the one replica that acknowledged.
 #[test]
-fn an_acknowledgement_too_few_for_the_version_read_is_found() {
-    assert_found(1, 20, |seed| is_found(&Settings { r: 3, w: 1, ..SOUND }, &slow(), seed));
+fn a_write_quorum_too_small_for_the_version_read_is_found_invalid() {
+    assert_found(1, 20, |seed| {
+        is_run_invalid(&QuorumSettings { r: 3, w: 1, ..SOUND }, &slow_network(), seed)
+    });
 }
 
 #[test]
 fn versions_counted_by_each_coordinator_are_found() {
-    let settings = Settings { versions: Versions::CoordinatorLocal, ..SOUND };
-    assert_found(15, 20, |seed| is_found(&settings, &World::default(), seed));
+    let settings = QuorumSettings { versions: VersionSchemeOption::CoordinatorLocal, ..SOUND };
+    assert_found(15, 20, |seed| is_run_invalid(&settings, &SimEnvironment::default(), seed));
 }
 
 #[test]
 fn gets_without_write_back_are_found() {
-    let settings = Settings { write_back: false, ..SOUND };
-    assert_found(2, 40, |seed| is_found(&settings, &slow(), seed));
+    let settings = QuorumSettings { write_back: false, ..SOUND };
+    assert_found(2, 40, |seed| is_run_invalid(&settings, &slow_network(), seed));
 }
 
 #[test]
 fn wall_clocks_that_differ_are_found() {
-    let settings = Settings { versions: Versions::WallClock, ..SOUND };
-    let world = World { wall_skew_ns: vec![0, 100_000_000, -100_000_000], ..World::default() };
-    assert_found(15, 20, |seed| is_found(&settings, &world, seed));
+    let settings = QuorumSettings { versions: VersionSchemeOption::WallClock, ..SOUND };
+    let world = SimEnvironment {
+        wall_skew_ns: vec![0, 100_000_000, -100_000_000],
+        ..SimEnvironment::default()
+    };
+    assert_found(15, 20, |seed| is_run_invalid(&settings, &world, seed));
 }
 
 /// Returns whether the run is invalid under clock faults alone. Panics if a fault had no effect.
-fn is_found_by_clocks(settings: &Settings, seed: u64) -> bool {
-    let report = run(&quorum(settings, &["clock"], seed));
-    assert!(!said(&report).contains("no effect"), "seed {seed}: {}", said(&report));
+fn is_invalid_under_clock_faults(settings: &QuorumSettings, seed: u64) -> bool {
+    let report = run_plan(&quorum_plan(settings, &["clock"], seed));
+    assert!(
+        !findings_text(&report).contains("no effect"),
+        "seed {seed}: {}",
+        findings_text(&report)
+    );
     verdict(&report) == Verdict::Invalid
 }
 
 #[test]
 #[ignore = "a long sweep"]
 fn clock_faults_break_versions_that_are_made_of_clocks_and_no_others() {
-    let with = |versions, version_read| Settings {
+    let with = |versions, version_read| QuorumSettings {
         versions,
-        extras: Extras { version_read, ..Extras::DEFAULT },
+        extras: QuorumExtras { version_read, ..QuorumExtras::DEFAULT },
         ..SOUND
     };
-    let wall_clock = with(Versions::WallClock, false);
-    assert_found(15, 20, |seed| is_found_by_clocks(&wall_clock, seed));
-    for sound in [SOUND, with(Versions::Hlc, true)] {
-        let found = (0..20).find(|seed| is_found_by_clocks(&sound, *seed));
+    let wall_clock = with(VersionSchemeOption::WallClock, false);
+    assert_found(15, 20, |seed| is_invalid_under_clock_faults(&wall_clock, seed));
+    for sound in [SOUND, with(VersionSchemeOption::Hlc, true)] {
+        let found = (0..20).find(|seed| is_invalid_under_clock_faults(&sound, *seed));
         assert_eq!(found, None, "{:?}", sound.versions);
     }
 }
 
 #[test]
-fn a_plan_gives_the_same_twice_and_another_seed_something_else() {
-    let hash = |seed| run(&quorum(&SOUND, &STORM, seed)).trace_hash;
+fn the_trace_is_determined_by_the_seed() {
+    let hash = |seed| run_plan(&quorum_plan(&SOUND, &FAULT_KINDS, seed)).trace_hash;
     assert_eq!(hash(7), hash(7));
     assert_ne!(hash(7), hash(8));
 }
 
 #[test]
-fn what_is_judged_does_not_change_what_happens() {
-    let plan = quorum(&SOUND, &STORM, 3);
-    let bare = Options { judging: Judging::Nothing, ..Options::default() };
-    let bare = simulate(&plan, &bare).unwrap();
-    assert_eq!(bare.trace_hash, run(&plan).trace_hash);
-    assert!(bare.judgement.is_none() && bare.logs.iter().all(|log| log.entries().is_empty()));
+fn checking_does_not_change_the_execution() {
+    let plan = quorum_plan(&SOUND, &FAULT_KINDS, 3);
+    let unchecked = Options { judging: SimCheckMode::Nothing, ..Options::default() };
+    let unchecked = simulate(&plan, &unchecked).unwrap();
+    assert_eq!(unchecked.trace_hash, run_plan(&plan).trace_hash);
+    assert!(
+        unchecked.judgement.is_none() && unchecked.logs.iter().all(|log| log.entries().is_empty())
+    );
 }
 
 #[test]
 fn the_outcomes_cover_what_clients_of_real_nodes_see() {
     let mut all = BTreeMap::new();
     for seed in 0..20 {
-        for (outcome, count) in outcomes(&run_in(&quorum(&SOUND, &STORM, seed), slow())) {
+        for (outcome, count) in
+            count_outcomes(&run_plan_in(&quorum_plan(&SOUND, &FAULT_KINDS, seed), slow_network()))
+        {
             *all.entry(outcome).or_insert(0) += count;
         }
     }
@@ -261,8 +298,8 @@ fn the_outcomes_cover_what_clients_of_real_nodes_see() {
 }
 
 /// Builds a plan with only these faults, each active from 2 s to 3 s.
-fn with_faults(faults: Vec<Fault>) -> Plan {
-    let mut plan = quorum(&SOUND, &[], 1);
+fn plan_with_faults(faults: Vec<Fault>) -> Plan {
+    let mut plan = quorum_plan(&SOUND, &[], 1);
     plan.requested = faults.iter().map(|fault| fault.kind().to_owned()).collect();
     let injection = |(id, fault)| Injection {
         id,
@@ -277,12 +314,12 @@ fn with_faults(faults: Vec<Fault>) -> Plan {
 }
 
 /// Counts by outcome the operations sent to `node` while the faults were active.
-fn ended_at(report: &SimReport, node: &str) -> BTreeMap<Outcome, usize> {
+fn outcomes_during_faults(report: &SimReport, node: &str) -> BTreeMap<Outcome, usize> {
     let mut counts = BTreeMap::new();
-    let of_node = |operation: &&squall_checker::history::operation::Operation| {
+    let is_on_node = |operation: &&squall_checker::history::operation::Operation| {
         report.history.node(operation) == Some(node)
     };
-    for operation in report.history.operations.iter().filter(of_node) {
+    for operation in report.history.operations.iter().filter(is_on_node) {
         if (2_050_000_000..2_900_000_000).contains(&operation.invoked_ns) {
             *counts.entry(operation.outcome).or_insert(0) += 1;
         }
@@ -292,26 +329,31 @@ fn ended_at(report: &SimReport, node: &str) -> BTreeMap<Outcome, usize> {
 
 #[test]
 fn a_paused_node_answers_nobody_and_the_others_go_on() {
-    let plan = with_faults(vec![Fault::Pause(Pause { target: TargetChoice::Node("n2".into()) })]);
-    let report = run(&plan);
-    assert_eq!(verdict(&report), Verdict::Valid, "{}", said(&report));
+    let plan = plan_with_faults(vec![Fault::Pause(PauseFault {
+        target: TargetChoice::Node("n2".into()),
+    })]);
+    let report = run_plan(&plan);
+    assert_eq!(verdict(&report), Verdict::Valid, "{}", findings_text(&report));
     // Requests to the paused node wait, and complete after it resumes, within the client's timeout.
     let logged = report.logs.iter().find(|log| log.node().as_ref() == "n2").unwrap();
-    let silent = |entry: &squall_node::sim::TraceEntry| {
+    let is_during_pause = |entry: &squall_node::sim::SimTraceEntry| {
         (2_002_000_000..2_998_000_000).contains(&entry.mono_ns)
     };
-    assert!(!logged.entries().iter().any(silent), "it did something while it was paused");
-    assert!(ended_at(&report, "n1").get(&Outcome::Ok).is_some_and(|count| *count > 5));
+    assert!(!logged.entries().iter().any(is_during_pause), "it did something while it was paused");
+    assert!(
+        outcomes_during_faults(&report, "n1").get(&Outcome::Ok).is_some_and(|count| *count > 5)
+    );
 }
 
 #[test]
-fn a_node_that_nobody_hears_gets_no_quorum_and_the_others_do() {
-    let plan = with_faults(vec![Fault::Partition(Partition {
-        shape: Shape::OneWay { muted: vec!["n2".into()] },
+fn a_muted_node_gets_no_quorum_and_the_others_do() {
+    let plan = plan_with_faults(vec![Fault::Partition(PartitionFault {
+        shape: PartitionShape::OneWay { muted: vec!["n2".into()] },
     })]);
-    let report = run(&plan);
-    assert_eq!(verdict(&report), Verdict::Valid, "{}", said(&report));
-    let (muted, others) = (ended_at(&report, "n2"), ended_at(&report, "n1"));
+    let report = run_plan(&plan);
+    assert_eq!(verdict(&report), Verdict::Valid, "{}", findings_text(&report));
+    let (muted, others) =
+        (outcomes_during_faults(&report, "n2"), outcomes_during_faults(&report, "n1"));
     assert_eq!(muted.get(&Outcome::Ok), None, "{muted:?}");
     assert!(
         others.get(&Outcome::Ok).is_some_and(|count| *count > 5)
@@ -321,19 +363,21 @@ fn a_node_that_nobody_hears_gets_no_quorum_and_the_others_do() {
 }
 
 #[test]
-fn two_faults_on_one_node_are_both_seen_to_bite() {
+fn two_faults_on_one_node_both_take_effect() {
     let target = || TargetChoice::Node("n3".into());
-    let pause_and_kill =
-        vec![Fault::Pause(Pause { target: target() }), Fault::Kill(Kill { target: target() })];
-    let report = run(&with_faults(pause_and_kill));
-    assert_eq!(verdict(&report), Verdict::Valid, "{}", said(&report));
+    let pause_and_kill = vec![
+        Fault::Pause(PauseFault { target: target() }),
+        Fault::Kill(KillFault { target: target() }),
+    ];
+    let report = run_plan(&plan_with_faults(pause_and_kill));
+    assert_eq!(verdict(&report), Verdict::Valid, "{}", findings_text(&report));
 }
 
 #[test]
-fn what_cannot_be_simulated_is_named() {
-    let mut plan = quorum(&SOUND, &STORM, 1);
+fn a_system_that_cannot_be_simulated_is_named_in_the_error() {
+    let mut plan = quorum_plan(&SOUND, &FAULT_KINDS, 1);
     plan.system =
-        SystemPlan::Etcd(crate::systems::etcd::Settings { nodes: 3, serializable: false });
+        SystemPlan::Etcd(crate::systems::etcd::EtcdSettings { nodes: 3, serializable: false });
     plan.schedule.clear();
     let error = simulate(&plan, &Options::default()).unwrap_err();
     assert!(error.contains("`etcd` cannot be simulated"), "{error}");
@@ -341,9 +385,13 @@ fn what_cannot_be_simulated_is_named() {
 
 /// The simulator gives the trace checker in-memory events, whereas real nodes write JSON lines.
 #[test]
-fn values_lead_the_rules_to_the_same_state_as_lines() {
-    for (seed, versions) in (0..).zip([Versions::Quorum, Versions::Vector, Versions::Hlc]) {
-        let report = run(&deleting(&Settings { versions, ..SOUND }, seed));
+fn in_memory_and_serialised_traces_give_the_same_checker_state() {
+    for (seed, versions) in (0..).zip([
+        VersionSchemeOption::Quorum,
+        VersionSchemeOption::Vector,
+        VersionSchemeOption::Hlc,
+    ]) {
+        let report = run_plan(&plan_with_deletes(&QuorumSettings { versions, ..SOUND }, seed));
         let mut by_lines = NodeTraces::default();
         for log in &report.logs {
             let mut lines = Vec::new();

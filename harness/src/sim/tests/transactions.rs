@@ -4,35 +4,43 @@
 use squall_node::bugs::Bug;
 
 use super::*;
-use crate::systems::raft::{Reads, Settings};
+use crate::systems::raft::{RaftSettings, ReadModeOption};
 
-fn bank(bug: Option<Bug>, seed: u64) -> SimReport {
-    let settings = Settings { nodes: 3, reads: Reads::ReadIndex, snapshot_every: 40, bug };
+fn run_bank(bug: Option<Bug>, seed: u64) -> SimReport {
+    let settings =
+        RaftSettings { nodes: 3, reads: ReadModeOption::ReadIndex, snapshot_every: 40, bug };
     let system = SystemPlan::Raft(settings);
-    let mut plan = plan(system, Bind::Follow, Kind::Register, Retry::None, &STORM, seed);
+    let mut plan = generate_plan(
+        system,
+        Bind::Follow,
+        WorkloadKind::Register,
+        RetryPolicy::None,
+        &FAULT_KINDS,
+        seed,
+    );
     plan.workload = WorkloadPlan::Bank(plan.workload.options().clone());
     plan.validate().expect("the Raft store has transactions");
-    run_in(&plan, slow())
+    run_plan_in(&plan, slow_network())
 }
 
 #[test]
-fn no_money_comes_or_goes_in_a_storm() {
-    for seed in 0..seeds(40) {
-        let report = bank(None, seed);
-        assert_eq!(verdict(&report), Verdict::Valid, "seed {seed}:\n{}", said(&report));
-        assert!(completed(&report) >= 300, "seed {seed}: {:?}", outcomes(&report));
+fn the_total_balance_is_conserved_under_faults() {
+    for seed in 0..seed_count(40) {
+        let report = run_bank(None, seed);
+        assert_eq!(verdict(&report), Verdict::Valid, "seed {seed}:\n{}", findings_text(&report));
+        assert!(count_completed(&report) >= 300, "seed {seed}: {:?}", count_outcomes(&report));
     }
 }
 
 #[test]
 fn a_transfer_in_two_steps_is_seen_half_done() {
-    let is_found = |seed| verdict(&bank(Some(Bug::R42), seed)) == Verdict::Invalid;
+    let is_found = |seed| verdict(&run_bank(Some(Bug::R42), seed)) == Verdict::Invalid;
     assert!((0..10).any(is_found));
 }
 
 #[test]
 fn the_same_seed_gives_the_same_transactions() {
-    let trace = |seed| bank(None, seed).trace_hash;
+    let trace = |seed| run_bank(None, seed).trace_hash;
     assert_eq!(trace(3), trace(3));
     assert_ne!(trace(3), trace(4));
 }

@@ -7,20 +7,20 @@ mod quorum;
 mod raft;
 
 use squall_checker::trace::NodeTraces;
-use squall_node::sim::TraceLog;
-use squall_node::trace::TraceEvent;
+use squall_node::sim::SimTraceLog;
+use squall_node::trace::NodeTraceEvent;
 
 /// Converts all nodes' traces for the checker. Raft traces are fed to the Raft rules right away.
-pub(super) fn read(logs: &[TraceLog]) -> NodeTraces {
-    let is_raft = |log: &TraceLog| {
-        matches!(log.entries().first().map(|entry| &entry.event), Some(TraceEvent::Raft(_)))
+pub(super) fn convert_traces(logs: &[SimTraceLog]) -> NodeTraces {
+    let is_raft = |log: &SimTraceLog| {
+        matches!(log.entries().first().map(|entry| &entry.event), Some(NodeTraceEvent::Raft(_)))
     };
     if logs.iter().any(is_raft) {
-        return NodeTraces::of_raft(raft::tell(logs));
+        return NodeTraces::from_raft(raft::feed_rules(logs));
     }
     let mut traces = NodeTraces::default();
     for log in logs.iter().filter(|log| !log.entries().is_empty()) {
-        traces.add_told(log.node(), log.entries().iter().map(quorum::heard));
+        traces.add_events(log.node(), log.entries().iter().map(quorum::converted));
     }
     traces
 }

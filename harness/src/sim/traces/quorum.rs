@@ -1,23 +1,24 @@
 //! Converts the trace events of simulated quorum nodes to the checker's types.
 
 use squall_checker::trace::event::{
-    Done, Function, Heard, Outcome, Reply, Settings, Vector, Version, What,
+    QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome, QuorumTraceInput,
+    QuorumTraceSettings, ReplicaReadReply, TraceVersion, TraceVersionVector,
 };
-use squall_checker::trace::raft::event::Told;
-use squall_node::sim::TraceEntry;
-use squall_node::trace::{ReplySeen, TraceEvent};
+use squall_checker::trace::raft::event::RaftEventHeader;
+use squall_node::sim::SimTraceEntry;
+use squall_node::trace::{NodeTraceEvent, TracedReply};
 use squall_node::{vector, version};
 
 /// Converts a trace entry to its timestamps and event. The event is `None` if no rule uses it.
-pub(super) fn heard(entry: &TraceEntry) -> (Told, Option<Heard>) {
-    let told = Told {
+pub(super) fn converted(entry: &SimTraceEntry) -> (RaftEventHeader, Option<QuorumTraceInput>) {
+    let stamp = RaftEventHeader {
         incarnation: entry.incarnation,
         seq: entry.seq,
         mono_ns: entry.mono_ns,
         lamport: entry.lamport,
     };
     let heard = match &entry.event {
-        TraceEvent::Start {
+        NodeTraceEvent::Start {
             n,
             r,
             w,
@@ -27,67 +28,78 @@ pub(super) fn heard(entry: &TraceEntry) -> (Told, Option<Heard>) {
             anti_entropy_ms,
             members,
             mono_offset_ns: _,
-        } => Some(Heard::Start(Settings {
+        } => Some(QuorumTraceInput::Start(QuorumTraceSettings {
             n: *n as u64,
             r: *r as u64,
             w: *w as u64,
             write_back: *write_back,
             anti_entropy_ms: Some(*anti_entropy_ms).filter(|interval_ms| *interval_ms > 0),
-            reaps_safely: Settings::reaps_safely(versions, reaping),
-            counts_on: Settings::counts_on(versions, reaping),
+            reaps_safely: QuorumTraceSettings::reaps_safely(versions, reaping),
+            counts_on: QuorumTraceSettings::has_monotonic_versions(versions, reaping),
             members: members.iter().cloned().collect(),
         })),
-        event => what(event).map(Heard::Then),
+        event => convert_event(event).map(QuorumTraceInput::Then),
     };
-    (told, heard)
+    (stamp, heard)
 }
 
-fn what(event: &TraceEvent) -> Option<What> {
+fn convert_event(event: &NodeTraceEvent) -> Option<QuorumEventKind> {
     Some(match event {
-        TraceEvent::Assign { op, key, version, value_id, vector, begun_ns } => What::Assign {
-            op: number(op)?,
+        NodeTraceEvent::Assign { op, key, version, value_id, vector, begun_ns } => {
+            QuorumEventKind::Assign {
+                op: parse_op_number(op)?,
+                key: key.clone(),
+                version: convert_version(version),
+                value: value_id.clone(),
+                vector: convert_vector(vector),
+                begun_ns: *begun_ns,
+            }
+        }
+        NodeTraceEvent::Put { key, version, value_id, durable: true, replayed, vector } => {
+            QuorumEventKind::Put {
+                key: key.clone(),
+                version: convert_version(version),
+                value: value_id.clone(),
+                replayed: *replayed,
+                vector: convert_vector(vector),
+            }
+        }
+        NodeTraceEvent::Reap { key, version, replayed } => QuorumEventKind::Reap {
             key: key.clone(),
-            version: version_of(version),
-            value: value_id.clone(),
-            vector: vector_of(vector),
-            begun_ns: *begun_ns,
-        },
-        TraceEvent::Put { key, version, value_id, durable: true, replayed, vector } => What::Put {
-            key: key.clone(),
-            version: version_of(version),
-            value: value_id.clone(),
+            version: convert_version(version),
             replayed: *replayed,
-            vector: vector_of(vector),
         },
-        TraceEvent::Reap { key, version, replayed } => {
-            What::Reap { key: key.clone(), version: version_of(version), replayed: *replayed }
-        }
-        TraceEvent::Get { op, key, replies } => What::Get {
-            op: number(op)?,
+        NodeTraceEvent::Get { op, key, replies } => QuorumEventKind::Get {
+            op: parse_op_number(op)?,
             key: key.clone(),
-            replies: replies.iter().map(reply).collect(),
+            replies: replies.iter().map(convert_reply).collect(),
         },
-        TraceEvent::WriteBack { op, needed, .. } => {
-            What::WriteBack { op: number(op)?, needed: *needed }
+        NodeTraceEvent::WriteBack { op, needed, .. } => {
+            QuorumEventKind::WriteBack { op: parse_op_number(op)?, needed: *needed }
         }
-        TraceEvent::Done { op, f, key, outcome, version, acks } => What::Done(Done {
-            op: number(op)?,
-            f: Function::of_word(f)?,
-            key: key.clone(),
-            outcome: Outcome::of_word(outcome)?,
-            version: version.as_ref().map(version_of),
-            acks: acks.clone(),
-        }),
+        NodeTraceEvent::Done { op, f, key, outcome, version, acks } => {
+            QuorumEventKind::Done(QuorumCompletion {
+                op: parse_op_number(op)?,
+                f: QuorumFunction::from_name(f)?,
+                key: key.clone(),
+                outcome: QuorumOutcome::from_name(outcome)?,
+                version: version.as_ref().map(convert_version),
+                acks: acks.clone(),
+            })
+        }
         _ => return None,
     })
 }
 
-fn reply(seen: &ReplySeen) -> Reply {
-    Reply { node: seen.node.clone(), version: seen.version.as_ref().map(version_of) }
+fn convert_reply(reply: &TracedReply) -> ReplicaReadReply {
+    ReplicaReadReply {
+        node: reply.node.clone(),
+        version: reply.version.as_ref().map(convert_version),
+    }
 }
 
-fn version_of(version: &version::Version) -> Version {
-    Version {
+fn convert_version(version: &version::ValueVersion) -> TraceVersion {
+    TraceVersion {
         counter: version.counter,
         node: version.node.clone(),
         incarnation: version.incarnation,
@@ -95,15 +107,15 @@ fn version_of(version: &version::Version) -> Version {
     }
 }
 
-fn vector_of(vector: &vector::Vector) -> Vector {
+fn convert_vector(vector: &vector::VersionVector) -> TraceVersionVector {
     if vector.is_empty() {
-        return Vector::new();
+        return TraceVersionVector::new();
     }
     let counts: Vec<_> = vector.clone().into();
     counts.into_iter().map(|(node, incarnation, count)| ((node, incarnation), count)).collect()
 }
 
 /// Parses the number in an operation ID of the form `<node>/<incarnation>/<number>`.
-fn number(op: &str) -> Option<u64> {
+fn parse_op_number(op: &str) -> Option<u64> {
     op.rsplit('/').next()?.parse().ok()
 }

@@ -1,27 +1,28 @@
 //! Converts the trace events of simulated Raft nodes to the checker's types.
 
 use squall_checker::trace::raft::event::{
-    Ack, Apply, Basis, By, Command, Config, Message, Outcome, Role, Stage, Start, Told, What,
+    AckEvent, AckOutcome, ApplyEvent, CommitSource, ConfigStage, RaftEventHeader, RaftEventKind,
+    RaftStartEvent, ReadBasis, TraceCommandId, TraceMessageKind, TraceRole, VoterConfig,
 };
 use squall_checker::trace::raft::{MessageId, NameId, RaftRules};
-use squall_node::members::Text;
-use squall_node::sim::TraceLog;
-use squall_node::trace::{Origin, RaftEvent, TraceEvent};
+use squall_node::members::SharedStr;
+use squall_node::sim::SimTraceLog;
+use squall_node::trace::{CommandOrigin, NodeTraceEvent, RaftNodeEvent};
 
 /// Feeds all nodes' trace events to a new instance of the Raft rules.
-pub(super) fn tell(logs: &[TraceLog]) -> RaftRules {
+pub(super) fn feed_rules(logs: &[SimTraceLog]) -> RaftRules {
     let mut rules = RaftRules::new(logs.iter().map(|log| log.node().as_ref()));
     for log in logs {
         for entry in log.entries() {
-            let TraceEvent::Raft(event) = &entry.event else { continue };
-            let told = Told {
+            let NodeTraceEvent::Raft(event) = &entry.event else { continue };
+            let stamp = RaftEventHeader {
                 incarnation: entry.incarnation,
                 seq: entry.seq,
                 mono_ns: entry.mono_ns,
                 lamport: entry.lamport,
             };
-            if let Some(what) = what(event, entry.incarnation, &mut rules) {
-                rules.tell(log.node(), &told, what);
+            if let Some(converted) = convert_event(event, entry.incarnation, &mut rules) {
+                rules.feed_event(log.node(), &stamp, converted);
             }
         }
     }
@@ -29,92 +30,114 @@ pub(super) fn tell(logs: &[TraceLog]) -> RaftRules {
 }
 
 /// Converts a node's event to the checker's type. Returns `None` if it cannot be interpreted.
-fn what(event: &RaftEvent, incarnation: u64, rules: &mut RaftRules) -> Option<What> {
+fn convert_event(
+    event: &RaftNodeEvent,
+    incarnation: u64,
+    rules: &mut RaftRules,
+) -> Option<RaftEventKind> {
     Some(match event {
-        RaftEvent::RaftStart { .. } => What::Start(Box::new(start(event, incarnation, rules)?)),
-        RaftEvent::Hard { term, vote } => {
-            What::Hard { term: *term, vote: vote.as_ref().map(|vote| rules.name(vote)) }
+        RaftNodeEvent::RaftStart { .. } => {
+            RaftEventKind::Start(Box::new(convert_start(event, incarnation, rules)?))
         }
-        RaftEvent::Role { role, term, last } => {
-            What::Role { role: Role::of_word(role)?, term: *term, last: *last }
-        }
-        RaftEvent::Append { index, term, digest, entry, replayed, .. } => What::Append {
-            index: *index,
+        RaftNodeEvent::Hard { term, vote } => RaftEventKind::Hard {
             term: *term,
-            digest: digest.0,
-            is_config: *entry == "config",
-            replayed: *replayed,
+            vote: vote.as_ref().map(|vote| rules.intern_name(vote)),
         },
-        RaftEvent::Truncate { from, term } => What::Truncate { from: *from, term: *term },
-        RaftEvent::Fsync { upto, term_at, replayed } => {
-            What::Fsync { upto: *upto, term_at: *term_at, replayed: *replayed }
+        RaftNodeEvent::Role { role, term, last } => {
+            RaftEventKind::Role { role: TraceRole::from_name(role)?, term: *term, last: *last }
         }
-        RaftEvent::Commit { to, term_at, by, term } => {
-            What::Commit { to: *to, term_at: *term_at, by: By::of_word(by), term: *term }
+        RaftNodeEvent::Append { index, term, digest, entry, replayed, .. } => {
+            RaftEventKind::Append {
+                index: *index,
+                term: *term,
+                digest: digest.0,
+                is_config: *entry == "config",
+                replayed: *replayed,
+            }
         }
-        RaftEvent::Apply { index, term_at, digest, state_hash, origin, effect } => {
-            What::Apply(Apply {
+        RaftNodeEvent::Truncate { from, term } => {
+            RaftEventKind::Truncate { from: *from, term: *term }
+        }
+        RaftNodeEvent::Fsync { upto, term_at, replayed } => {
+            RaftEventKind::Fsync { upto: *upto, term_at: *term_at, replayed: *replayed }
+        }
+        RaftNodeEvent::Commit { to, term_at, by, term } => RaftEventKind::Commit {
+            to: *to,
+            term_at: *term_at,
+            by: CommitSource::from_name(by),
+            term: *term,
+        },
+        RaftNodeEvent::Apply { index, term_at, digest, state_hash, origin, effect } => {
+            RaftEventKind::Apply(ApplyEvent {
                 index: *index,
                 term_at: *term_at,
                 digest: digest.0,
                 state_hash: state_hash.0,
-                command: command(origin, rules),
+                command: command_from_origin(origin, rules),
                 effect: effect.unwrap_or(false),
             })
         }
-        RaftEvent::SnapTake { index, term_at, state_hash } => {
-            What::SnapTake { index: *index, term_at: *term_at, state_hash: state_hash.0 }
+        RaftNodeEvent::SnapTake { index, term_at, state_hash } => {
+            RaftEventKind::SnapTake { index: *index, term_at: *term_at, state_hash: state_hash.0 }
         }
-        RaftEvent::SnapInstall { index, term_at, state_hash, .. } => {
-            What::SnapInstall { index: *index, term_at: *term_at, state_hash: state_hash.0 }
+        RaftNodeEvent::SnapInstall { index, term_at, state_hash, .. } => {
+            RaftEventKind::SnapInstall {
+                index: *index,
+                term_at: *term_at,
+                state_hash: state_hash.0,
+            }
         }
-        RaftEvent::Config { index, voters, voters_old, stage, .. } => What::Config {
+        RaftNodeEvent::Config { index, voters, voters_old, stage, .. } => RaftEventKind::Config {
             index: *index,
-            stage: Stage::of_word(stage),
-            config: Box::new(config(voters, voters_old.as_deref(), rules)),
+            stage: ConfigStage::from_name(stage),
+            config: Box::new(convert_config(voters, voters_old.as_deref(), rules)),
         },
-        RaftEvent::Ack { client, sequence, session, index, term_at, digest, outcome, f } => {
-            What::Ack(Ack {
+        RaftNodeEvent::Ack { client, sequence, session, index, term_at, digest, outcome, f } => {
+            RaftEventKind::Ack(AckEvent {
                 index: *index,
                 term_at: *term_at,
                 digest: digest.0,
-                command: asked((client.as_ref(), *sequence, *session), rules),
-                outcome: Outcome::of_word(outcome)?,
+                command: command_from_parts((client.as_ref(), *sequence, *session), rules),
+                outcome: AckOutcome::from_name(outcome)?,
                 always_takes_effect: matches!(*f, "put" | "append"),
             })
         }
-        RaftEvent::Read { index, applied, basis, begun_ns, term, .. } => What::Read {
+        RaftNodeEvent::Read { index, applied, basis, begun_ns, term, .. } => RaftEventKind::Read {
             index: *index,
             applied: *applied,
-            basis: Basis::of_word(basis),
+            basis: ReadBasis::from_name(basis),
             begun_ns: *begun_ns,
             term: *term,
         },
-        RaftEvent::Send { to, id, m, term, ok, .. } => What::Send {
-            to: rules.name(to),
-            stamp: MessageId::read(id)?.stamp,
-            message: Message::of_word(m),
+        RaftNodeEvent::Send { to, id, m, term, ok, .. } => RaftEventKind::Send {
+            to: rules.intern_name(to),
+            stamp: MessageId::parse(id)?.stamp,
+            message: TraceMessageKind::from_name(m),
             term: *term,
             ok: *ok,
         },
-        RaftEvent::Receive { id, m, term, .. } => {
-            let id = MessageId::read(id)?;
-            What::Receive {
-                from: rules.name(id.member),
+        RaftNodeEvent::Receive { id, m, term, .. } => {
+            let id = MessageId::parse(id)?;
+            RaftEventKind::Receive {
+                from: rules.intern_name(id.member),
                 incarnation: id.incarnation,
                 stamp: id.stamp,
-                message: Message::of_word(m),
+                message: TraceMessageKind::from_name(m),
                 term: *term,
             }
         }
-        RaftEvent::Health { commit, messages, appends, .. } => {
-            What::Health { commit: *commit, messages: *messages, appends: *appends }
+        RaftNodeEvent::Health { commit, messages, appends, .. } => {
+            RaftEventKind::Health { commit: *commit, messages: *messages, appends: *appends }
         }
     })
 }
 
-fn start(event: &RaftEvent, incarnation: u64, rules: &mut RaftRules) -> Option<Start> {
-    let RaftEvent::RaftStart {
+fn convert_start(
+    event: &RaftNodeEvent,
+    incarnation: u64,
+    rules: &mut RaftRules,
+) -> Option<RaftStartEvent> {
+    let RaftNodeEvent::RaftStart {
         member,
         term,
         vote,
@@ -133,40 +156,44 @@ fn start(event: &RaftEvent, incarnation: u64, rules: &mut RaftRules) -> Option<S
     else {
         return None;
     };
-    Some(Start {
+    Some(RaftStartEvent {
         incarnation,
-        member: rules.name(member),
+        member: rules.intern_name(member),
         term: *term,
-        vote: vote.as_ref().map(|vote| rules.name(vote)),
+        vote: vote.as_ref().map(|vote| rules.intern_name(vote)),
         base: *base,
         last: *last,
         commit: *commit,
         applied: *applied,
         state_hash: state_hash.0,
-        config: config(voters, voters_old.as_deref(), rules),
+        config: convert_config(voters, voters_old.as_deref(), rules),
         sessions: *sessions,
         election_ms: *election_ms,
         heartbeat_ms: *heartbeat_ms,
     })
 }
 
-fn config(voters: &[Text], voters_old: Option<&[Text]>, rules: &mut RaftRules) -> Config {
-    let mut members = |texts: &[Text]| -> Vec<NameId> {
-        let mut ids: Vec<NameId> = texts.iter().map(|text| rules.name(text)).collect();
+fn convert_config(
+    voters: &[SharedStr],
+    voters_old: Option<&[SharedStr]>,
+    rules: &mut RaftRules,
+) -> VoterConfig {
+    let mut members = |texts: &[SharedStr]| -> Vec<NameId> {
+        let mut ids: Vec<NameId> = texts.iter().map(|text| rules.intern_name(text)).collect();
         ids.sort_unstable();
         ids.dedup();
         ids
     };
-    Config { voters: members(voters), voters_old: voters_old.map(members) }
+    VoterConfig { voters: members(voters), voters_old: voters_old.map(members) }
 }
 
-fn command(origin: &Origin, rules: &mut RaftRules) -> Option<Command> {
-    asked((origin.client.as_ref(), origin.sequence, origin.session), rules)
+fn command_from_origin(origin: &CommandOrigin, rules: &mut RaftRules) -> Option<TraceCommandId> {
+    command_from_parts((origin.client.as_ref(), origin.sequence, origin.session), rules)
 }
 
-fn asked(
-    (client, sequence, session): (Option<&Text>, Option<u64>, Option<u64>),
+fn command_from_parts(
+    (client, sequence, session): (Option<&SharedStr>, Option<u64>, Option<u64>),
     rules: &mut RaftRules,
-) -> Option<Command> {
-    Some(Command { client: rules.name(client?), session, sequence: sequence? })
+) -> Option<TraceCommandId> {
+    Some(TraceCommandId { client: rules.intern_name(client?), session, sequence: sequence? })
 }

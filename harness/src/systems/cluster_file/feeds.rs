@@ -7,14 +7,14 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-use super::format::Variables;
+use super::format::CommandVariables;
 use crate::sandbox::user;
 
 /// The command and environment with which feed programs are started.
-pub(crate) struct FeedPrograms {
+pub(crate) struct FeedLauncher {
     pub(super) command: String,
     /// Command variables, by node.
-    pub(super) variables: BTreeMap<String, Variables>,
+    pub(super) variables: BTreeMap<String, CommandVariables>,
     pub(super) path: String,
     pub(super) files: PathBuf,
     /// Log file for the programs' error output.
@@ -29,12 +29,12 @@ pub(crate) struct FeedProgram {
     output: Lines<BufReader<ChildStdout>>,
 }
 
-impl FeedPrograms {
+impl FeedLauncher {
     /// Starts a feed program for `node` and sends it the subscription request `line`.
     ///
     /// # Errors
     /// If the program cannot be started or does not accept the request.
-    pub(crate) async fn open(&self, node: &str, line: &str) -> Result<FeedProgram, String> {
+    pub(crate) async fn launch(&self, node: &str, line: &str) -> Result<FeedProgram, String> {
         let log = std::fs::File::options().create(true).append(true).open(&self.log).ok();
         let variables = self.variables.get(node).ok_or_else(|| format!("unknown node {node}"))?;
         let mut command = Command::from(user::shell(&self.command));
@@ -50,10 +50,10 @@ impl FeedPrograms {
             command.spawn().map_err(|error| format!("cannot start the program: {error}"))?;
         let mut input = child.stdin.take().expect("its input was asked to be a pipe");
         let output = child.stdout.take().expect("its output was asked to be a pipe");
-        let told = input.write_all(format!("{line}\n").as_bytes()).await;
+        let sent = input.write_all(format!("{line}\n").as_bytes()).await;
         let output = BufReader::new(output).lines();
         let program = FeedProgram { child, _input: input, output };
-        told.map_err(|_| "the program exited, or closed its standard input".to_owned())?;
+        sent.map_err(|_| "the program exited, or closed its standard input".to_owned())?;
         Ok(program)
     }
 }

@@ -9,21 +9,21 @@ use squall_checker::sorting;
 
 use super::super::Member;
 use super::super::known::KnownBug;
+use super::custom_faults::CustomFault;
+use super::defaults::RunDefaults;
+use super::guarantee::{LockLease, StoreGuarantee};
 use super::log_table::LogTable;
-use super::own_faults::OwnFault;
-use super::promise::{Lease, Promise};
-use super::span::Span;
-use super::usual::Usual;
-use crate::codec::{SCHEMA, Written};
+use super::span::ClusterFileDuration;
+use crate::codec::{SCHEMA, SourceDocument};
 use crate::parse::fault::fault_info;
-use crate::parse::typo::suggested;
+use crate::parse::typo::with_suggestion;
 
 /// Version of the client program protocol. It is passed in the environment, because every input
 /// line is an operation.
-const PROTOCOL: &str = "1";
+const PROTOCOL_VERSION: &str = "1";
 
 /// The current cluster file format version, which a file may declare as `squall_cluster`.
-const FORMAT: u64 = 1;
+const FORMAT_VERSION: u64 = 1;
 
 /// Describes how to start a database and how to send requests to it. All commands are run by a
 /// shell.
@@ -51,7 +51,7 @@ pub struct ClusterFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
     /// The port on which nodes serve clients. Faults between clients and nodes apply to this port.
-    #[serde(default, skip_serializing_if = "is_missing")]
+    #[serde(default, skip_serializing_if = "is_port_unset")]
     pub port: u16,
     /// The command that starts the client program, which reads operations and writes their outcomes
     /// as JSON lines.
@@ -102,31 +102,31 @@ pub struct ClusterFile {
     pub disclaims: Vec<String>,
     /// The consistency model that the checker verifies.
     #[serde(default)]
-    pub promises: Promise,
+    pub promises: StoreGuarantee,
     /// How long a lock is held before it expires, such as `2s`. By default, locks never expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease: Option<Lease>,
+    pub lease: Option<LockLease>,
     /// How long a killed node takes to serve requests again after it is restarted, such as `2s`.
     /// Squall leaves this much time between faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub returns: Option<Span>,
+    pub returns: Option<ClusterFileDuration>,
     /// The failover time: how long it takes until another node is the leader and serves requests,
     /// such as `6s`. Squall makes faults last longer than this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub takes_over: Option<Span>,
+    pub takes_over: Option<ClusterFileDuration>,
     /// The maximum number of operations per second to send to an existing cluster listed in
     /// `nodes`. Defaults to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<u32>,
     /// Default values for options that are not given on the command line.
-    #[serde(default, skip_serializing_if = "Usual::is_empty")]
-    pub usual: Usual,
+    #[serde(default, skip_serializing_if = "RunDefaults::is_empty")]
+    pub usual: RunDefaults,
     /// Patterns to search for in the nodes' logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<LogTable>,
     /// Custom faults, by name. Each is injected by running commands.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub fault: BTreeMap<String, OwnFault>,
+    pub fault: BTreeMap<String, CustomFault>,
     /// Published bugs of the database. When a run finds a violation, the report lists the bugs that
     /// could explain it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -134,7 +134,7 @@ pub struct ClusterFile {
 }
 
 /// Returns whether `port` is 0, which stands for an omitted field.
-fn is_missing(port: &u16) -> bool {
+fn is_port_unset(port: &u16) -> bool {
     *port == 0
 }
 
@@ -153,13 +153,14 @@ pub struct HttpTable {
     /// Status codes and response texts that mean that the operation definitely failed and will
     /// never take effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub failed: Vec<Refusal>,
+    pub failed: Vec<HttpFailure>,
 }
 
 /// A response that means that the operation definitely failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
-pub enum Refusal {
+#[schemars(rename = "Refusal")]
+pub enum HttpFailure {
     /// An HTTP status code.
     Status(u16),
     /// Text that the response body contains.
@@ -172,18 +173,18 @@ impl ClusterFile {
     /// # Errors
     /// A one-line message with the position and cause of the mistake.
     pub fn from_toml(text: &str) -> Result<ClusterFile, String> {
-        let wrong = |error: String| suggested(&error, []);
-        let written = Written::toml(text).map_err(wrong)?;
+        let wrong = |error: String| with_suggestion(&error, []);
+        let written = SourceDocument::from_toml(text).map_err(wrong)?;
         // Check the version first: a newer format may have fields that this release does not know.
         let format = written.value().get("squall_cluster");
-        if format.is_some_and(|format| format.as_u64() != Some(FORMAT)) {
+        if format.is_some_and(|format| format.as_u64() != Some(FORMAT_VERSION)) {
             return Err(format!(
                 "unsupported format version in `squall_cluster`: this release reads only version \
-                 {FORMAT}"
+                 {FORMAT_VERSION}"
             ));
         }
-        let written = written.without(&[SCHEMA, "squall_cluster"]).map_err(wrong)?;
-        let file: ClusterFile = written.read().map_err(wrong)?;
+        let written = written.without_fields(&[SCHEMA, "squall_cluster"]).map_err(wrong)?;
+        let file: ClusterFile = written.deserialise().map_err(wrong)?;
         file.validate()?;
         Ok(file)
     }
@@ -213,8 +214,8 @@ impl ClusterFile {
         self.log.as_ref().map_or(Ok(()), LogTable::validate)?;
         // Validate these after the custom faults, to which they may refer.
         self.known.iter().try_for_each(KnownBug::validate)?;
-        if self.is_elsewhere() {
-            self.check_elsewhere()?;
+        if self.is_existing_cluster() {
+            self.check_existing_cluster()?;
         } else {
             if self.rate.is_some() {
                 return Err(
@@ -269,7 +270,7 @@ impl ClusterFile {
     }
 
     /// Checks that a file for an existing cluster has no fields that concern starting nodes.
-    fn check_elsewhere(&self) -> Result<(), String> {
+    fn check_existing_cluster(&self) -> Result<(), String> {
         let started = [
             ("run", !self.run.is_empty()),
             ("image", self.image.is_some()),
@@ -280,7 +281,7 @@ impl ClusterFile {
             ("log", self.log.is_some()),
             ("usual.nodes", self.usual.nodes.is_some()),
         ];
-        if let Some((field, _)) = started.iter().find(|(_, is_said)| *is_said) {
+        if let Some((field, _)) = started.iter().find(|(_, is_set)| *is_set) {
             return Err(format!(
                 "`{field}` cannot be used with `nodes`, because `nodes` lists an existing cluster \
                  that Squall does not start"
@@ -289,77 +290,82 @@ impl ClusterFile {
         if self.rate == Some(0) {
             return Err("`rate` is 0, but must be at least 1 operation per second".into());
         }
-        self.hosts().map(drop)
+        self.parse_hosts().map(drop)
     }
 }
 
 /// The variables, such as `$IP`, that are available to one node's commands.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Variables {
+pub(super) struct CommandVariables {
     own: BTreeMap<String, String>,
     /// Squall's own environment, inherited only by commands that run outside a sandbox.
     inherited: BTreeMap<String, String>,
 }
 
-impl Variables {
+impl CommandVariables {
     /// Creates the variables of `member`. `files` is the cluster file's directory, and `peers` the
     /// template for each entry of `$PEERS`.
-    pub(super) fn of(member: &Member, members: &[Member], files: &Path, peers: &str) -> Variables {
-        let variables = Variables::of_node(member, members.len(), files);
+    pub(super) fn new(
+        member: &Member,
+        members: &[Member],
+        files: &Path,
+        peers: &str,
+    ) -> CommandVariables {
+        let variables = CommandVariables::without_peers(member, members.len(), files);
         let names = members
             .iter()
-            .map(|peer| Variables::of_node(peer, members.len(), files).fill(peers))
+            .map(|peer| CommandVariables::without_peers(peer, members.len(), files).expand(peers))
             .collect::<Vec<_>>();
         variables.with("PEERS", names.join(","))
     }
 
-    fn of_node(member: &Member, nodes: usize, files: &Path) -> Variables {
-        let number = member.id.trim_start_matches(|letter: char| !letter.is_ascii_digit());
-        let own = sorting::map([
+    fn without_peers(member: &Member, nodes: usize, files: &Path) -> CommandVariables {
+        let number = member.id.trim_start_matches(|character: char| !character.is_ascii_digit());
+        let own = sorting::collect_map([
             ("NODE".into(), member.id.clone()),
             ("ID".into(), number.into()),
             ("IP".into(), member.address.to_string()),
             ("N".into(), nodes.to_string()),
             ("FILES".into(), files.display().to_string()),
         ]);
-        Variables { own, inherited: BTreeMap::new() }
+        CommandVariables { own, inherited: BTreeMap::new() }
     }
 
     /// Creates a set with a single, empty variable.
-    pub(super) fn only(name: &str) -> Variables {
-        Variables::default().with(name, String::new())
+    pub(super) fn single_empty(name: &str) -> CommandVariables {
+        CommandVariables::default().with(name, String::new())
     }
 
     /// Adds Squall's own environment, for commands that run outside a sandbox.
-    pub(super) fn outside(mut self) -> Variables {
+    pub(super) fn inherit_environment(mut self) -> CommandVariables {
         self.inherited = std::env::vars().collect();
         self
     }
 
-    pub(super) fn forget(&mut self, name: &str) {
+    pub(super) fn remove(&mut self, name: &str) {
         self.own.remove(name);
     }
 
     /// Sets a variable.
-    pub(super) fn with(mut self, name: &str, value: String) -> Variables {
+    pub(super) fn with(mut self, name: &str, value: String) -> CommandVariables {
         self.own.insert(name.into(), value);
         self
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(super) fn contains(&self, name: &str) -> bool {
         self.own.contains_key(name)
     }
 
     /// Substitutes `$NAME` and `${NAME}` in `text`, leaving unknown names unchanged.
-    pub(super) fn fill(&self, text: &str) -> String {
+    pub(super) fn expand(&self, text: &str) -> String {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find('$') {
             filled.push_str(&rest[..at]);
             let after = &rest[at + 1..];
             let inner = after.strip_prefix('{').unwrap_or(after);
-            let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-            let end = inner.find(|letter| !is_name(letter)).unwrap_or(inner.len());
+            let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
+            let end = inner.find(|character| !is_name(character)).unwrap_or(inner.len());
             let (name, tail) = inner.split_at(end);
             let closed = if after.starts_with('{') { tail.strip_prefix('}') } else { Some(tail) };
             match (self.own.get(name), closed) {
@@ -382,7 +388,7 @@ impl Variables {
             ("PATH", path),
             ("LANG", "C.UTF-8"),
             ("PYTHONUNBUFFERED", "1"),
-            ("SQUALL_PROTOCOL", PROTOCOL),
+            ("SQUALL_PROTOCOL", PROTOCOL_VERSION),
         ];
         let more = more.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let own = self.own.clone().into_iter().chain(more);
@@ -392,41 +398,41 @@ impl Variables {
 
 /// A readiness or leader probe from a cluster file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum NodeProbe {
     /// Succeeds on HTTP status 200.
     Url(String),
     /// Succeeds on exit status 0.
     Command(String),
 }
 
-impl Question {
+impl NodeProbe {
     /// Treats `text` as a URL if it starts with `http://`, and as a command otherwise.
-    pub(super) fn of(text: &str) -> Question {
+    pub(super) fn parse(text: &str) -> NodeProbe {
         if text.trim().starts_with("http://") {
-            Question::Url(text.trim().to_owned())
+            NodeProbe::Url(text.trim().to_owned())
         } else {
-            Question::Command(text.to_owned())
+            NodeProbe::Command(text.to_owned())
         }
     }
 }
 
 /// Returns the files that `command` refers to: arguments that exist in the cluster file's
 /// directory, and its program as located by `find`.
-pub(super) fn programs_of(
+pub(super) fn referenced_files(
     command: &str,
     files: &Path,
     find: impl Fn(&str) -> Option<PathBuf>,
 ) -> Vec<PathBuf> {
-    let is_end = |letter: char| letter.is_whitespace() || "'\"();&|<>".contains(letter);
+    let is_end = |character: char| character.is_whitespace() || "'\"();&|<>".contains(character);
     let words = command.split(is_end).filter(|word| !word.is_empty());
     let mut found = Vec::new();
-    for (place, word) in words.enumerate() {
+    for (index, word) in words.enumerate() {
         let word = word.replace("${FILES}", "$FILES").replace("$FILES/", "");
         let beside = files.join(&word);
         let named = if beside.is_file() {
             Some(beside)
         } else {
-            (place == 0).then(|| find(&word)).flatten()
+            (index == 0).then(|| find(&word)).flatten()
         };
         found.extend(named);
     }
@@ -439,7 +445,7 @@ mod tests {
 
     use super::*;
 
-    const LEAST: &str = "port = 8080\nrun = \"./mystore --listen $IP:8080\"\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
+    const MINIMAL: &str = "port = 8080\nrun = \"./mystore --listen $IP:8080\"\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n";
 
     fn members() -> Vec<Member> {
         let member = |number: u8| Member {
@@ -451,12 +457,12 @@ mod tests {
 
     #[test]
     fn five_lines_are_a_cluster_file() {
-        let file = ClusterFile::from_toml(LEAST).expect("five lines are enough");
-        assert_eq!((file.port, file.promises), (8080, Promise::Linearizable));
+        let file = ClusterFile::from_toml(MINIMAL).expect("five lines are enough");
+        assert_eq!((file.port, file.promises), (8080, StoreGuarantee::Linearizable));
     }
 
     #[test]
-    fn a_file_may_say_its_format_and_a_later_one_is_refused() {
+    fn a_file_may_declare_its_format_and_a_newer_one_is_rejected() {
         let file = |format: &str| {
             ClusterFile::from_toml(&format!(
                 "{format}\nrun = \"x\"\nport = 1\n[http]\nread = \"GET /$KEY\"\nwrite = \"PUT /$KEY/$VALUE\""
@@ -472,16 +478,16 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_named_with_its_place_and_what_was_meant() {
+    fn errors_give_the_position_and_a_suggestion() {
         let change = |from: &str, to: &str| {
-            ClusterFile::from_toml(&LEAST.replacen(from, to, 1)).expect_err("this is a mistake")
+            ClusterFile::from_toml(&MINIMAL.replacen(from, to, 1)).expect_err("this is a mistake")
         };
         let typo = change("run", "rnu");
         assert!(
             typo.starts_with("line 2, column 1: ") && typo.ends_with("did you mean `run`?"),
             "{typo}"
         );
-        for (from, to, said) in [
+        for (from, to, expected) in [
             ("[http]", "redy = 'x'\n[http]", "did you mean `ready`?"),
             ("GET /$KEY", "GET /", "must contain `$KEY`"),
             ("$VALUE", "17", "must contain `$VALUE`"),
@@ -493,32 +499,33 @@ mod tests {
             ("[http]", "promises = 'magic'\n[http]", "`magic`"),
         ] {
             let error = change(from, to);
-            assert!(error.contains(said), "`{error}` does not say `{said}`");
+            assert!(error.contains(expected), "`{error}` does not say `{expected}`");
         }
         assert!(ClusterFile::from_toml("run = 'x'\nport = 1\n").unwrap_err().contains("neither"));
     }
 
     #[test]
-    fn variables_are_replaced_where_they_stand_and_nothing_else_is() {
+    fn only_known_variables_are_expanded() {
         let members = members();
-        let of = Variables::of(&members[1], &members, Path::new("/db"), "$NODE=http://$IP:2380");
-        assert_eq!(of.fill("$NODE $ID ${IP}:1 $N $FILES/x"), "n2 2 10.0.0.2:1 3 /db/x");
+        let variables =
+            CommandVariables::new(&members[1], &members, Path::new("/db"), "$NODE=http://$IP:2380");
+        assert_eq!(variables.expand("$NODE $ID ${IP}:1 $N $FILES/x"), "n2 2 10.0.0.2:1 3 /db/x");
         assert_eq!(
-            of.fill("$PEERS"),
+            variables.expand("$PEERS"),
             "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380"
         );
         for other in ["$HOME", "$", "${NODE", "$(date)", "$NODES", "cost: 5$"] {
-            assert_eq!(of.fill(other), other);
+            assert_eq!(variables.expand(other), other);
         }
-        assert_eq!(of.environment("/bin")["ID"], "2");
+        assert_eq!(variables.environment("/bin")["ID"], "2");
     }
 
     #[test]
     fn the_programs_of_a_command_are_those_beside_the_file_and_its_first_word() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("store.py"), "").unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("store.py"), "").unwrap();
         let find = |word: &str| Some(Path::new("/usr/bin").join(word));
-        let found = programs_of("python3 $FILES/store.py $IP 'x'", folder.path(), find);
-        assert_eq!(found, [PathBuf::from("/usr/bin/python3"), folder.path().join("store.py")]);
+        let found = referenced_files("python3 $FILES/store.py $IP 'x'", dir.path(), find);
+        assert_eq!(found, [PathBuf::from("/usr/bin/python3"), dir.path().join("store.py")]);
     }
 }

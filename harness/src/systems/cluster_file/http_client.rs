@@ -18,38 +18,38 @@ use hyper::{HeaderMap, Method};
 use serde_json::Value;
 use squall_checker::history::mark::REFUSED;
 use squall_workloads::{
-    Argument, BoxFuture, Ended, ErrorNote, Function, Operation, Outcome, Request, Seen, Stamp,
-    StoreClient,
+    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
+    OperationArgument, OperationError, RequestResult, StoreClient, StoreRequest,
 };
 
-use super::doors::Doors;
-use super::format::{HttpTable, Refusal, Variables};
-use super::leaders::Leaders;
-use super::told_error;
-use crate::systems::http::{Connection, HttpError, Response};
+use super::embedded_error;
+use super::format::{CommandVariables, HttpFailure, HttpTable};
+use super::leaders::LeaderTracker;
+use super::readiness::ClientPorts;
+use crate::systems::http::{HttpConnection, HttpError, HttpResponse};
 
 /// 4xx statuses after which a request may still take effect: Request Timeout, Too Early and Too
 /// Many Requests.
-const MAY_BE_DONE: [u16; 3] = [408, 425, 429];
+const INDETERMINATE_STATUSES: [u16; 3] = [408, 425, 429];
 
 /// Error kind for a 2xx response whose body reports an error, which makes the outcome unknown.
-pub(crate) const TOLD_ERROR: &str = "error-in-answer";
+pub(crate) const ERROR_IN_RESPONSE: &str = "error-in-answer";
 
 /// An HTTP request template from the cluster file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Template {
+pub(super) struct HttpRequestTemplate {
     method: Method,
     path: String,
     headers: Vec<(String, String)>,
     body: String,
 }
 
-impl Template {
+impl HttpRequestTemplate {
     /// Parses a request line, headers, an empty line and the body.
     ///
     /// # Errors
     /// If a line is malformed; the message quotes it.
-    pub(super) fn parse(text: &str) -> Result<Template, String> {
+    pub(super) fn parse(text: &str) -> Result<HttpRequestTemplate, String> {
         let text = text.trim_start();
         let (head, body) = text.split_once("\n\n").unwrap_or((text.trim_end(), ""));
         let mut lines = head.lines();
@@ -74,40 +74,44 @@ impl Template {
             })
             .collect::<Result<_, String>>()?;
         let body = body.strip_suffix('\n').unwrap_or(body).to_owned();
-        Ok(Template { method, path: path.to_owned(), headers, body })
+        Ok(HttpRequestTemplate { method, path: path.to_owned(), headers, body })
     }
 
-    fn encode(&self, connection: &mut Connection, variables: &Variables) -> Result<(), String> {
+    fn encode(
+        &self,
+        connection: &mut HttpConnection,
+        variables: &CommandVariables,
+    ) -> Result<(), String> {
         let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
             let wrong = || format!("`{name}: {value}` is not a valid HTTP header");
             let name: hyper::header::HeaderName = name.parse().map_err(|_| wrong())?;
-            headers.insert(name, variables.fill(value).parse().map_err(|_| wrong())?);
+            headers.insert(name, variables.expand(value).parse().map_err(|_| wrong())?);
         }
-        let (path, body) = (variables.fill(&self.path), variables.fill(&self.body));
+        let (path, body) = (variables.expand(&self.path), variables.expand(&self.body));
         connection.encode(self.method.clone(), &path, headers, body.into())
     }
 }
 
 /// A store's request templates and the rules for interpreting its responses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Requests {
-    read: Template,
-    write: Template,
+pub(super) struct HttpProtocol {
+    read: HttpRequestTemplate,
+    write: HttpRequestTemplate,
     value: Option<String>,
-    failed: Vec<Refusal>,
+    failed: Vec<HttpFailure>,
 }
 
-impl Requests {
+impl HttpProtocol {
     /// Parses the cluster file's `[http]` table.
     ///
     /// # Errors
     /// If a template is invalid; the message names the field.
-    pub(super) fn of(table: &HttpTable) -> Result<Requests, String> {
+    pub(super) fn from_table(table: &HttpTable) -> Result<HttpProtocol, String> {
         let parse = |name: &str, text: &str| {
-            Template::parse(text).map_err(|error| format!("`http.{name}`: {error}"))
+            HttpRequestTemplate::parse(text).map_err(|error| format!("`http.{name}`: {error}"))
         };
-        Ok(Requests {
+        Ok(HttpProtocol {
             read: parse("read", &table.read)?,
             write: parse("write", &table.write)?,
             value: table.value.clone(),
@@ -116,72 +120,83 @@ impl Requests {
     }
 
     /// Returns whether the response matches an entry of `http.failed`.
-    fn is_refusal(&self, status: u16, text: &str) -> bool {
+    fn is_listed_failure(&self, status: u16, text: &str) -> bool {
         self.failed.iter().any(|refusal| match refusal {
-            Refusal::Status(listed) => *listed == status,
-            Refusal::Text(words) => text.contains(words.as_str()),
+            HttpFailure::Status(listed) => *listed == status,
+            HttpFailure::Text(needle) => text.contains(needle.as_str()),
         })
     }
 
     /// Determines an operation's outcome from its response.
-    fn conclude(&self, operation: &Operation, response: &Response) -> Outcome {
+    fn classify_response(
+        &self,
+        operation: &ClientOperation,
+        response: &HttpResponse,
+    ) -> ClientOutcome {
         let text = String::from_utf8_lossy(&response.body);
-        let (status, reads) = (response.status, operation.f.changes_nothing());
+        let (status, reads) = (response.status, operation.f.is_read_only());
         let note = || {
             let message = format!("status {status}: {}", text.trim());
-            ErrorNote::new(format!("http-{status}"), message)
+            OperationError::new(format!("http-{status}"), message)
         };
-        if self.is_refusal(status, &text) {
-            return Outcome::Failed(note());
+        if self.is_listed_failure(status, &text) {
+            return ClientOutcome::Failed(note());
         }
         let json: Option<Value> = serde_json::from_slice(&response.body).ok();
         let value = self.value.as_deref().filter(|_| reads);
-        let told = json.as_ref().and_then(|json| told_error::find(json, value));
-        match (status, told) {
-            (200..300, Some(error)) => {
-                Outcome::Unknown(ErrorNote::new(TOLD_ERROR, told_error::words(error)))
+        let body_error = json.as_ref().and_then(|json| embedded_error::find_error(json, value));
+        match (status, body_error) {
+            (200..300, Some(error)) => ClientOutcome::Unknown(OperationError::new(
+                ERROR_IN_RESPONSE,
+                embedded_error::error_message(error),
+            )),
+            (200..300, None) if reads => self
+                .extract_value(&text, json.as_ref())
+                .map_or_else(ClientOutcome::Unknown, ClientOutcome::Ok),
+            (200..300, None) => ClientOutcome::Ok(ObservedValue::Nothing),
+            (404, _) if reads => ClientOutcome::Ok(ObservedValue::Nothing),
+            (307 | 308, _) if response.location.is_some() => ClientOutcome::Failed(note()),
+            (400..500, _) if !INDETERMINATE_STATUSES.contains(&status) => {
+                ClientOutcome::Failed(note())
             }
-            (200..300, None) if reads => {
-                self.seen(&text, json.as_ref()).map_or_else(Outcome::Unknown, Outcome::Ok)
-            }
-            (200..300, None) => Outcome::Ok(Seen::Nothing),
-            (404, _) if reads => Outcome::Ok(Seen::Nothing),
-            (307 | 308, _) if response.location.is_some() => Outcome::Failed(note()),
-            (400..500, _) if !MAY_BE_DONE.contains(&status) => Outcome::Failed(note()),
-            _ => Outcome::Unknown(note()),
+            _ => ClientOutcome::Unknown(note()),
         }
     }
 
     /// Extracts the value of a read from the response body.
-    fn seen(&self, text: &str, json: Option<&Value>) -> Result<Seen, ErrorNote> {
+    fn extract_value(
+        &self,
+        text: &str,
+        json: Option<&Value>,
+    ) -> Result<ObservedValue, OperationError> {
         let value = match (&self.value, json) {
-            (None, None) => return Ok(bare(text.trim())),
+            (None, None) => return Ok(parse_text_value(text.trim())),
             (None, Some(json)) => json.clone(),
             (Some(_), None) => {
-                return Err(ErrorNote::new(
+                return Err(OperationError::new(
                     "malformed-reply",
                     format!("the response is not JSON: {text}"),
                 ));
             }
             (Some(pointer), Some(json)) => json.pointer(pointer).cloned().unwrap_or(Value::Null),
         };
-        Ok(seen_in(&value))
+        Ok(parse_json_value(&value))
     }
 }
 
-fn bare(text: &str) -> Seen {
-    Seen::from_text(Some(text).filter(|text| !text.is_empty()))
+fn parse_text_value(text: &str) -> ObservedValue {
+    ObservedValue::from_text(Some(text).filter(|text| !text.is_empty()))
 }
 
 /// Converts a JSON value to a read result. A string of digits counts as a number.
-pub(super) fn seen_in(value: &Value) -> Seen {
+pub(super) fn parse_json_value(value: &Value) -> ObservedValue {
     match value {
-        Value::Null => Seen::Nothing,
-        Value::String(text) => bare(text),
+        Value::Null => ObservedValue::Nothing,
+        Value::String(text) => parse_text_value(text),
         Value::Array(elements) if elements.iter().all(Value::is_i64) => {
-            Seen::List(elements.iter().filter_map(Value::as_i64).collect())
+            ObservedValue::List(elements.iter().filter_map(Value::as_i64).collect())
         }
-        other => Seen::from_text(Some(&other.to_string())),
+        other => ObservedValue::from_text(Some(&other.to_string())),
     }
 }
 
@@ -189,93 +204,105 @@ pub(super) fn seen_in(value: &Value) -> Seen {
 pub(super) struct HttpClient {
     pub(super) node: String,
     pub(super) address: SocketAddr,
-    pub(super) requests: Arc<Requests>,
-    pub(super) variables: Variables,
-    pub(super) leaders: Leaders,
+    pub(super) protocol: Arc<HttpProtocol>,
+    pub(super) variables: CommandVariables,
+    pub(super) leaders: LeaderTracker,
     /// Whether the cluster file has a `leader` probe.
     pub(super) has_leader: bool,
-    pub(super) doors: Doors,
-    pub(super) connection: Option<Connection>,
+    pub(super) client_ports: ClientPorts,
+    pub(super) connection: Option<HttpConnection>,
 }
 
 impl HttpClient {
     /// Describes a failed connection. It counts as a refusal if the node is known not to serve
     /// clients.
-    fn unreachable(&self, error: &std::io::Error) -> ErrorNote {
-        let is_closed = self.doors.is_closed(&self.node);
+    fn connection_error(&self, error: &std::io::Error) -> OperationError {
+        let is_closed = self.client_ports.is_unused(&self.node);
         if is_closed {
-            self.leaders.follows(&self.node);
+            self.leaders.record_follower(&self.node);
         }
-        ErrorNote::new(if is_closed { REFUSED } else { "unreachable" }, error.to_string())
+        OperationError::new(if is_closed { REFUSED } else { "unreachable" }, error.to_string())
     }
 
     /// Marks a failure as a non-leader's refusal if the node redirected or the store has leaders.
     /// For any other failure, the node is expected to serve again eventually.
-    fn placed(&self, outcome: Outcome, response: &Response) -> Outcome {
-        let Outcome::Failed(note) = outcome else { return outcome };
-        let leader = self.leaders.redirected(&self.node, response.location.as_deref());
-        let is_of_replica = leader.is_some() || self.has_leader;
-        let kind = if is_of_replica { REFUSED.into() } else { note.kind };
-        Outcome::Failed(ErrorNote { kind, leader, ..note })
+    fn mark_replica_refusal(
+        &self,
+        outcome: ClientOutcome,
+        response: &HttpResponse,
+    ) -> ClientOutcome {
+        let ClientOutcome::Failed(note) = outcome else { return outcome };
+        let leader = self.leaders.resolve_redirect(&self.node, response.location.as_deref());
+        let is_replica_refusal = leader.is_some() || self.has_leader;
+        let kind = if is_replica_refusal { REFUSED.into() } else { note.kind };
+        ClientOutcome::Failed(OperationError { kind, leader, ..note })
     }
 }
 
 impl StoreClient for HttpClient {
     fn prepare<'a>(
         &'a mut self,
-        asked: &'a Request,
-        _stamp: Stamp,
+        request: &'a StoreRequest,
+        _stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
-            let operation = asked.operation()?;
-            let connection = match self.connection.take().filter(Connection::is_usable) {
+            let operation = request.operation()?;
+            let connection = match self.connection.take().filter(HttpConnection::is_usable) {
                 Some(connection) => connection,
-                None => Connection::open(self.address, deadline)
+                None => HttpConnection::open(self.address, deadline)
                     .await
-                    .map_err(|error| self.unreachable(&error))?,
+                    .map_err(|error| self.connection_error(&error))?,
             };
             let variables = self.variables.clone().with("KEY", operation.key.to_string());
             let (template, variables) = match (operation.f, operation.argument) {
-                (Function::Read, _) => (&self.requests.read, variables),
-                (Function::Write, Argument::Value(value)) => {
-                    (&self.requests.write, variables.with("VALUE", value.to_string()))
+                (ClientFunction::Read, _) => (&self.protocol.read, variables),
+                (ClientFunction::Write, OperationArgument::Value(value)) => {
+                    (&self.protocol.write, variables.with("VALUE", value.to_string()))
                 }
                 _ => {
                     let what =
                         format!("`[http]` does not support the operation {}", operation.f.name());
-                    return Err(ErrorNote::new("unsupported", what));
+                    return Err(OperationError::new("unsupported", what));
                 }
             };
             let connection = self.connection.insert(connection);
             template
                 .encode(connection, &variables)
-                .map_err(|error| ErrorNote::new("unsupported", error))
+                .map_err(|error| OperationError::new("unsupported", error))
         })
     }
 
-    fn perform<'a>(&'a mut self, asked: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
-            let (Ok(operation), Some(connection)) = (asked.operation(), &mut self.connection)
+            let (Ok(operation), Some(connection)) = (request.operation(), &mut self.connection)
             else {
-                let note = ErrorNote::new("unreachable", "not connected");
-                return (Outcome::Failed(note), Vec::new());
+                let note = OperationError::new("unreachable", "not connected");
+                return (ClientOutcome::Failed(note), Vec::new());
             };
             let outcome = match tokio::time::timeout(deadline, connection.exchange()).await {
-                Err(_) => {
-                    Outcome::Unknown(ErrorNote::new("timeout", "timed out waiting for a response"))
-                }
-                Ok(Ok(response)) => {
-                    self.placed(self.requests.conclude(operation, &response), &response)
-                }
-                Ok(Err(HttpError::Io(error))) => {
-                    Outcome::Unknown(ErrorNote::new("connection-lost", error.to_string()))
-                }
-                Ok(Err(error)) => {
-                    Outcome::Unknown(ErrorNote::new("malformed-reply", error.to_string()))
-                }
+                Err(_) => ClientOutcome::Unknown(OperationError::new(
+                    "timeout",
+                    "timed out waiting for a response",
+                )),
+                Ok(Ok(response)) => self.mark_replica_refusal(
+                    self.protocol.classify_response(operation, &response),
+                    &response,
+                ),
+                Ok(Err(HttpError::Io(error))) => ClientOutcome::Unknown(OperationError::new(
+                    "connection-lost",
+                    error.to_string(),
+                )),
+                Ok(Err(error)) => ClientOutcome::Unknown(OperationError::new(
+                    "malformed-reply",
+                    error.to_string(),
+                )),
             };
-            (settled(asked, outcome, &self.leaders), Vec::new())
+            (refine_outcome(request, outcome, &self.leaders), Vec::new())
         })
     }
 
@@ -290,12 +317,19 @@ impl StoreClient for HttpClient {
 
 /// Adds the current leader to a refusal as a redirect hint, and turns an unknown read into a
 /// failure, which is safe because reads change nothing.
-pub(super) fn settled(request: &Request, outcome: Outcome, leaders: &Leaders) -> Outcome {
+pub(super) fn refine_outcome(
+    request: &StoreRequest,
+    outcome: ClientOutcome,
+    leaders: &LeaderTracker,
+) -> ClientOutcome {
     match outcome {
-        Outcome::Failed(note) if note.kind == REFUSED => {
-            Outcome::Failed(ErrorNote { leader: note.leader.or_else(|| leaders.newest()), ..note })
+        ClientOutcome::Failed(note) if note.kind == REFUSED => {
+            ClientOutcome::Failed(OperationError {
+                leader: note.leader.or_else(|| leaders.latest_leader()),
+                ..note
+            })
         }
-        Outcome::Unknown(note) if request.changes_nothing() => Outcome::Failed(note),
+        ClientOutcome::Unknown(note) if request.is_read_only() => ClientOutcome::Failed(note),
         other => other,
     }
 }
@@ -304,37 +338,37 @@ pub(super) fn settled(request: &Request, outcome: Outcome, leaders: &Leaders) ->
 mod tests {
     use super::*;
 
-    fn requests(value: Option<&str>) -> Requests {
+    fn protocol(value: Option<&str>) -> HttpProtocol {
         let table = HttpTable {
             read: "GET /$KEY".into(),
             write: "PUT /$KEY\nX-Client: $NODE\n\n{\"v\": $VALUE}\n".into(),
             value: value.map(Into::into),
-            failed: vec![Refusal::Status(503), Refusal::Text("leader not found".into())],
+            failed: vec![HttpFailure::Status(503), HttpFailure::Text("leader not found".into())],
         };
-        Requests::of(&table).expect("the table is good")
+        HttpProtocol::from_table(&table).expect("the table is good")
     }
 
     #[test]
-    fn a_request_is_read_as_it_is_written_down() {
-        let Requests { write, .. } = requests(None);
+    fn a_template_is_parsed_into_method_path_headers_and_body() {
+        let HttpProtocol { write, .. } = protocol(None);
         assert_eq!((write.method.as_str(), write.path.as_str()), ("PUT", "/$KEY"));
         assert_eq!(write.headers, [("X-Client".to_owned(), "$NODE".to_owned())]);
         assert_eq!(write.body, "{\"v\": $VALUE}");
         for wrong in ["", "/$KEY", "GET $KEY", "GET /a b", "GET /$KEY\nno header"] {
-            assert!(Template::parse(wrong).is_err(), "{wrong}");
+            assert!(HttpRequestTemplate::parse(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn an_answer_is_a_failure_only_if_nothing_was_done() {
-        let requests = requests(Some("/value"));
-        let (read, write) = (Operation::read("k"), Operation::write("k", 7));
-        let is = |operation: &Operation, status: u16, body: &str| match requests
-            .conclude(operation, &Response::of(status, body))
+        let requests = protocol(Some("/value"));
+        let (read, write) = (ClientOperation::read("k"), ClientOperation::write("k", 7));
+        let is = |operation: &ClientOperation, status: u16, body: &str| match requests
+            .classify_response(operation, &HttpResponse::new(status, body))
         {
-            Outcome::Ok(seen) => format!("{seen:?}"),
-            Outcome::Failed(_) => "failed".into(),
-            Outcome::Unknown(_) => "unknown".into(),
+            ClientOutcome::Ok(seen) => format!("{seen:?}"),
+            ClientOutcome::Failed(_) => "failed".into(),
+            ClientOutcome::Unknown(_) => "unknown".into(),
         };
         for (operation, status, body, outcome) in [
             (&write, 200, "{}", "Nothing"),
@@ -367,28 +401,33 @@ mod tests {
     }
 
     #[test]
-    fn who_is_sent_elsewhere_has_done_nothing() {
+    fn only_307_and_308_redirects_are_failures() {
         let to = |status, location: Option<&str>| {
             let location = location.map(str::to_owned);
-            let response = Response { location, ..Response::of(status, "") };
-            requests(None).conclude(&Operation::write("k", 7), &response)
+            let response = HttpResponse { location, ..HttpResponse::new(status, "") };
+            protocol(None).classify_response(&ClientOperation::write("k", 7), &response)
         };
         for status in [307, 308] {
-            assert!(matches!(to(status, Some("http://n1:80/k")), Outcome::Failed(_)), "{status}");
+            assert!(
+                matches!(to(status, Some("http://n1:80/k")), ClientOutcome::Failed(_)),
+                "{status}"
+            );
         }
         // These may point to the result of a request that took effect.
         for status in [201, 301, 302, 303] {
-            assert!(!matches!(to(status, Some("/k")), Outcome::Failed(_)), "{status}");
+            assert!(!matches!(to(status, Some("/k")), ClientOutcome::Failed(_)), "{status}");
         }
     }
 
     #[test]
     fn without_a_pointer_the_body_is_the_value() {
-        let read =
-            |body: &str| requests(None).conclude(&Operation::read("k"), &Response::of(200, body));
-        assert_eq!(read("17\n"), Outcome::Ok(Seen::Number(17)));
-        assert_eq!(read("\"17\""), Outcome::Ok(Seen::Number(17)));
-        assert_eq!(read(""), Outcome::Ok(Seen::Nothing));
-        assert_eq!(read("abc"), Outcome::Ok(Seen::Foreign("abc".into())));
+        let read = |body: &str| {
+            protocol(None)
+                .classify_response(&ClientOperation::read("k"), &HttpResponse::new(200, body))
+        };
+        assert_eq!(read("17\n"), ClientOutcome::Ok(ObservedValue::Number(17)));
+        assert_eq!(read("\"17\""), ClientOutcome::Ok(ObservedValue::Number(17)));
+        assert_eq!(read(""), ClientOutcome::Ok(ObservedValue::Nothing));
+        assert_eq!(read("abc"), ClientOutcome::Ok(ObservedValue::Foreign("abc".into())));
     }
 }

@@ -7,32 +7,32 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use litemap::LiteMap;
-use squall_nemeses::patience::Patience;
+use squall_nemeses::deadline::AdaptiveDeadline;
 
-use super::Described;
-use super::asker::{Answer, LEADER_BOUND, No};
-use super::format::Question;
+use super::ClusterFileSystem;
+use super::format::NodeProbe;
+use super::probe::{LEADER_TIMEOUT, NodeProbeResult, ProbeError};
 use crate::systems::Member;
 use crate::tasks;
 
 /// Minimum delay between two probes of a node.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_DELAY_MIN: Duration = Duration::from_millis(200);
 
 /// Maximum delay between probes, so that a fault that targets the leader soon learns of a new one.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The delay is this multiple of a probe's duration, which limits the probes' CPU use.
-const PAUSE_FACTOR: u32 = 5;
+const POLL_DELAY_FACTOR: u32 = 5;
 
 /// Maximum age of a usable result; covers one delay and a slow probe.
-const FRESH: Duration = Duration::from_secs(4);
+const RESULT_TTL: Duration = Duration::from_secs(4);
 
 /// Timeout for the first probe result from any node.
-const FIRST_BOUND: Duration = Duration::from_secs(20);
+const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The latest leader probe result of each node.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Leaders {
+pub(super) struct LeaderTracker {
     known: Arc<Mutex<LiteMap<String, (Instant, bool)>>>,
     /// Whether any probe has finished within its timeout.
     is_answered: Arc<AtomicBool>,
@@ -40,75 +40,79 @@ pub(super) struct Leaders {
     members: Arc<OnceLock<Vec<Member>>>,
 }
 
-impl Leaders {
+impl LeaderTracker {
     /// Returns whether `node` is the leader, or `None` if there is no recent result.
-    pub(super) fn leads(&self, node: &str) -> Option<bool> {
+    pub(super) fn is_leader(&self, node: &str) -> Option<bool> {
         let known = self.known.lock().expect("no holder of this lock panics");
-        known.get(node).filter(|(at, _)| at.elapsed() < FRESH).map(|(_, leads)| *leads)
+        known.get(node).filter(|(at, _)| at.elapsed() < RESULT_TTL).map(|(_, leads)| *leads)
     }
 
     /// Returns the node that most recently claimed leadership, ignoring stale results.
-    pub(super) fn newest(&self) -> Option<String> {
+    pub(super) fn latest_leader(&self) -> Option<String> {
         let known = self.known.lock().expect("no holder of this lock panics");
-        let leading = known.iter().filter(|(_, (at, leads))| *leads && at.elapsed() < FRESH);
+        let leading = known.iter().filter(|(_, (at, leads))| *leads && at.elapsed() < RESULT_TTL);
         leading.max_by_key(|(_, (at, _))| *at).map(|(node, _)| node.clone())
     }
 
-    fn take(&self, node: &str, leads: bool) {
+    fn record(&self, node: &str, leads: bool) {
         let mut known = self.known.lock().expect("no holder of this lock panics");
         known.insert(node.to_owned(), (Instant::now(), leads));
     }
 
     /// Records that `node` is not the leader.
-    pub(super) fn follows(&self, node: &str) {
-        self.take(node, false);
+    pub(super) fn record_follower(&self, node: &str) {
+        self.record(node, false);
     }
 
     /// Returns the other node that a `Location` header points to, and if there is one records
     /// `node` as a follower.
-    pub(super) fn redirected(&self, node: &str, location: Option<&str>) -> Option<String> {
+    pub(super) fn resolve_redirect(&self, node: &str, location: Option<&str>) -> Option<String> {
         let (_, rest) = location?.split_once("://")?;
         let host = rest.split(['/', ':', '?']).next()?;
         let is_meant = |member: &&Member| {
             member.id != node && (member.id == host || member.address.to_string() == host)
         };
         let named = self.members.get()?.iter().find(is_meant)?;
-        self.follows(node);
+        self.record_follower(node);
         Some(named.id.clone())
     }
 
     /// Probes `node` forever and records the results.
-    pub(super) async fn watch<F: Future<Output = Answer>>(self, node: String, ask: impl Fn() -> F) {
+    pub(super) async fn poll_node<F: Future<Output = NodeProbeResult>>(
+        self,
+        node: String,
+        probe: impl Fn() -> F,
+    ) {
         loop {
             let began = Instant::now();
-            let answer = ask().await;
-            self.take(&node, answer.is_ok());
-            if !matches!(answer, Err(No::Late(_))) {
+            let result = probe().await;
+            self.record(&node, result.is_ok());
+            if !matches!(result, Err(ProbeError::TimedOut(_))) {
                 self.is_answered.store(true, Ordering::Relaxed);
             }
-            let pause = began.elapsed() * PAUSE_FACTOR;
-            tokio::time::sleep(pause.clamp(PAUSE, PAUSE_MAX)).await;
+            let pause = began.elapsed() * POLL_DELAY_FACTOR;
+            tokio::time::sleep(pause.clamp(POLL_DELAY_MIN, POLL_DELAY_MAX)).await;
         }
     }
 }
 
-impl Described {
+impl ClusterFileSystem {
     /// Spawns a task per member that polls the `leader` probe, if the file has one.
     pub(super) fn watch_leaders(&self, members: &[Member]) {
         // A second call has the same members, so ignore the error.
         let _ = self.leaders.members.set(members.to_vec());
         let Some(leader) = &self.settings.cluster.leader else { return };
         for member in members {
-            let (question, variables) = (Question::of(leader), self.of_node(member));
+            let (probe, variables) = (NodeProbe::parse(leader), self.node_variables(member));
             let (path, files) = (self.path.clone(), self.settings.files.clone());
-            let (asker, node) = (Arc::clone(&self.asker), member.id.clone());
-            tasks::spawn(self.leaders.clone().watch(member.id.clone(), move || {
-                let (question, variables) = (question.clone(), variables.clone());
+            let (prober, node) = (Arc::clone(&self.prober), member.id.clone());
+            tasks::spawn(self.leaders.clone().poll_node(member.id.clone(), move || {
+                let (probe, variables) = (probe.clone(), variables.clone());
                 let (path, files) = (path.clone(), files.clone());
-                let (asker, node) = (Arc::clone(&asker), node.clone());
+                let (prober, node) = (Arc::clone(&prober), node.clone());
                 async move {
-                    let place = (&*path, &*files);
-                    asker.ask(&node, &question, &variables, place, LEADER_BOUND).await
+                    let paths = (&*path, &*files);
+                    prober.probe(&node, &probe, &variables, paths, LEADER_TIMEOUT).await
                 }
             }));
         }
@@ -118,8 +122,8 @@ impl Described {
     ///
     /// # Errors
     /// If the probe always times out, in which case no leader would ever be detected.
-    pub(super) async fn hear_of_leaders(&self) -> Result<()> {
-        let limit = Patience::of_all(FIRST_BOUND);
+    pub(super) async fn wait_for_leader_probe(&self) -> Result<()> {
+        let limit = AdaptiveDeadline::for_process_tree(FIRST_RESULT_TIMEOUT);
         while self.settings.cluster.leader.is_some()
             && !self.leaders.is_answered.load(Ordering::Relaxed)
         {
@@ -127,10 +131,10 @@ impl Described {
                 bail!(
                     "the `leader` check did not finish within {} s on any node; make it faster, \
                      or remove `leader` from the cluster file",
-                    LEADER_BOUND.as_secs()
+                    LEADER_TIMEOUT.as_secs()
                 );
             }
-            tokio::time::sleep(PAUSE / 10).await;
+            tokio::time::sleep(POLL_DELAY_MIN / 10).await;
         }
         Ok(())
     }
@@ -141,31 +145,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_leader_is_the_one_that_said_so_last() {
-        let leaders = Leaders::default();
-        assert_eq!((leaders.newest(), leaders.leads("n1")), (None, None));
-        leaders.take("n2", true);
+    fn the_latest_leader_is_the_most_recent_claimant() {
+        let leaders = LeaderTracker::default();
+        assert_eq!((leaders.latest_leader(), leaders.is_leader("n1")), (None, None));
+        leaders.record("n2", true);
         std::thread::sleep(Duration::from_millis(2));
-        leaders.take("n1", true);
-        leaders.take("n3", false);
-        assert_eq!(leaders.newest().as_deref(), Some("n1"), "both may say so for a while");
-        assert_eq!((leaders.leads("n3"), leaders.leads("n2")), (Some(false), Some(true)));
+        leaders.record("n1", true);
+        leaders.record("n3", false);
+        assert_eq!(leaders.latest_leader().as_deref(), Some("n1"), "both may say so for a while");
+        assert_eq!((leaders.is_leader("n3"), leaders.is_leader("n2")), (Some(false), Some(true)));
     }
 
     #[test]
     fn a_redirect_names_another_node_by_its_name_or_its_address() {
-        let leaders = Leaders::default();
+        let leaders = LeaderTracker::default();
         let member = |number: u8| Member {
             id: format!("n{number}"),
             address: std::net::Ipv4Addr::new(10, 0, 0, number),
         };
-        let to = |location| leaders.redirected("n2", Some(location));
+        let to = |location| leaders.resolve_redirect("n2", Some(location));
         assert_eq!(to("http://10.0.0.1:8080/k"), None, "the members are not known yet");
         leaders.members.set(vec![member(1), member(2)]).expect("it is set once");
         for location in ["http://10.0.0.1:8080/k", "http://n1/k", "https://n1:8080"] {
             assert_eq!(to(location).as_deref(), Some("n1"), "{location}");
         }
-        assert_eq!(leaders.leads("n2"), Some(false));
+        assert_eq!(leaders.is_leader("n2"), Some(false));
         for location in ["/k", "http://n2:8080/k", "http://10.0.0.10/k", "http://example.org/n1"] {
             assert_eq!(to(location), None, "{location}");
         }

@@ -13,7 +13,7 @@ const TERM: &str = "term";
 const GROUP: &str = "group";
 
 /// Matches lines about a pre-vote, which does not elect a leader.
-const TRIALS: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)";
+const PRE_VOTE_PATTERN: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)";
 
 /// Patterns to search for in the nodes' logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -21,12 +21,12 @@ const TRIALS: &str = r"(?i)pre-?\s?(vote|candidate|election|campaign)";
 pub struct LogTable {
     /// Regular expressions for lines that must never appear in a node's log.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub never: Vec<Expression>,
+    pub never: Vec<LogPattern>,
     /// A regular expression for the line that a node logs when it becomes the leader, such as
     /// `became leader at term (?<term>\d+)`. For a store with several consensus groups, also
     /// capture `(?<group>…)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leader: Option<LeaderExpression>,
+    pub leader: Option<LeaderLogPattern>,
     /// Whether two leaders in the same term count as a violation. Otherwise, the report only
     /// mentions them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -50,13 +50,14 @@ impl LogTable {
     ///
     /// # Errors
     /// If a pattern is invalid, which parsing the file has already ruled out.
-    pub(crate) fn open(&self) -> Result<LogRules, String> {
-        let never = self.never.iter().map(|Expression(text)| Ok((text.clone(), compile(text)?)));
-        let leader = self.leader.as_ref().map(|LeaderExpression(text)| compile(text));
+    pub(crate) fn compile_rules(&self) -> Result<LogRules, String> {
+        let never =
+            self.never.iter().map(|LogPattern(text)| Ok((text.clone(), compile_regex(text)?)));
+        let leader = self.leader.as_ref().map(|LeaderLogPattern(text)| compile_regex(text));
         Ok(LogRules {
             never: never.collect::<Result<_, String>>()?,
             leader: leader.transpose()?,
-            trials: compile(TRIALS)?,
+            pre_vote: compile_regex(PRE_VOTE_PATTERN)?,
             leader_decides: self.leader_decides,
         })
     }
@@ -65,22 +66,22 @@ impl LogTable {
 /// A validated regular expression for log lines. It must not match the empty string.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Expression(String);
+pub struct LogPattern(String);
 
-impl TryFrom<String> for Expression {
+impl TryFrom<String> for LogPattern {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Expression, String> {
-        let is_empty = compile(&text)?.is_match(b"");
+    fn try_from(text: String) -> Result<LogPattern, String> {
+        let is_empty = compile_regex(&text)?.is_match(b"");
         if is_empty {
             return Err(format!("the pattern \"{text}\" matches every line"));
         }
-        Ok(Expression(text))
+        Ok(LogPattern(text))
     }
 }
 
-impl From<Expression> for String {
-    fn from(Expression(text): Expression) -> String {
+impl From<LogPattern> for String {
+    fn from(LogPattern(text): LogPattern) -> String {
         text
     }
 }
@@ -88,13 +89,13 @@ impl From<Expression> for String {
 /// A regular expression that captures `(?<term>…)` and optionally `(?<group>…)`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct LeaderExpression(String);
+pub struct LeaderLogPattern(String);
 
-impl TryFrom<String> for LeaderExpression {
+impl TryFrom<String> for LeaderLogPattern {
     type Error = String;
 
-    fn try_from(text: String) -> Result<LeaderExpression, String> {
-        let expression = compile(&text)?;
+    fn try_from(text: String) -> Result<LeaderLogPattern, String> {
+        let expression = compile_regex(&text)?;
         let names: BTreeSet<&str> = expression.capture_names().flatten().collect();
         if !names.contains(TERM) {
             return Err(format!(
@@ -108,17 +109,17 @@ impl TryFrom<String> for LeaderExpression {
                  \"{TERM}\" and \"{GROUP}\" are allowed"
             ));
         }
-        Ok(LeaderExpression(text))
+        Ok(LeaderLogPattern(text))
     }
 }
 
-impl From<LeaderExpression> for String {
-    fn from(LeaderExpression(text): LeaderExpression) -> String {
+impl From<LeaderLogPattern> for String {
+    fn from(LeaderLogPattern(text): LeaderLogPattern) -> String {
         text
     }
 }
 
-impl JsonSchema for Expression {
+impl JsonSchema for LogPattern {
     fn schema_name() -> Cow<'static, str> {
         "Expression".into()
     }
@@ -128,7 +129,7 @@ impl JsonSchema for Expression {
     }
 }
 
-impl JsonSchema for LeaderExpression {
+impl JsonSchema for LeaderLogPattern {
     fn schema_name() -> Cow<'static, str> {
         "LeaderExpression".into()
     }
@@ -140,11 +141,11 @@ impl JsonSchema for LeaderExpression {
 
 /// Compiles a byte regex, as logs need not be UTF-8. Errors put the pattern in double quotes rather
 /// than backticks, so that it gets no spelling suggestion.
-fn compile(text: &str) -> Result<Regex, String> {
+fn compile_regex(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).unicode(false).build().map_err(|error| {
         // The last line states the error; the lines before it only point at the position.
-        let said = error.to_string();
-        let what = said.lines().last().unwrap_or_default().trim();
+        let message = error.to_string();
+        let what = message.lines().last().unwrap_or_default().trim();
         format!("\"{text}\": {}", what.strip_prefix("error: ").unwrap_or(what))
     })
 }
@@ -154,25 +155,25 @@ fn compile(text: &str) -> Result<Regex, String> {
 pub(crate) struct LogRules {
     never: Vec<(String, Regex)>,
     leader: Option<Regex>,
-    trials: Regex,
+    pre_vote: Regex,
     /// Whether two leaders in one term count as a violation.
     pub(crate) leader_decides: bool,
 }
 
 impl LogRules {
     /// Returns the first `never` pattern that matches `line`.
-    pub(crate) fn forbids(&self, line: &[u8]) -> Option<&str> {
+    pub(crate) fn find_forbidden(&self, line: &[u8]) -> Option<&str> {
         let broken = self.never.iter().find(|(_, expression)| expression.is_match(line));
         broken.map(|(text, _)| text.as_str())
     }
 
     /// Returns the group and term if `line` announces a leader. Ignores pre-votes and non-numeric
     /// terms.
-    pub(crate) fn leads(&self, line: &[u8]) -> Option<(Option<String>, u64)> {
+    pub(crate) fn parse_leader_claim(&self, line: &[u8]) -> Option<(Option<String>, u64)> {
         let found = self.leader.as_ref()?.captures(line)?;
         let text = |name: &str| Some(String::from_utf8_lossy(found.name(name)?.as_bytes()));
         let term = text(TERM)?.parse().ok()?;
-        (!self.trials.is_match(line)).then(|| (text(GROUP).map(Cow::into_owned), term))
+        (!self.pre_vote.is_match(line)).then(|| (text(GROUP).map(Cow::into_owned), term))
     }
 }
 
@@ -187,12 +188,12 @@ mod tests {
 
     fn rules(table: &str) -> LogRules {
         let file = file(table).expect("the table is right");
-        file.log.expect("the file has one").open().expect("it was read")
+        file.log.expect("the file has one").compile_rules().expect("it was read")
     }
 
     #[test]
-    fn a_bad_expression_is_refused_with_its_place() {
-        for (table, said) in [
+    fn an_invalid_pattern_is_rejected_with_its_position() {
+        for (table, expected) in [
             ("never = ['a', '(b']", "line 5, column 15: \"(b\": unclosed group"),
             ("never = ['a', '']", "line 5, column 15: the pattern \"\" matches every line"),
             (
@@ -205,31 +206,34 @@ mod tests {
             ("nevr = []", "did you mean `never`?"),
         ] {
             let error = file(table).expect_err("this is a mistake");
-            assert!(error.contains(said), "`{error}` does not say `{said}`");
+            assert!(error.contains(expected), "`{error}` does not say `{expected}`");
         }
     }
 
     #[test]
     fn a_line_that_no_node_may_log_is_found_among_any_bytes() {
         let rules = rules("never = ['DATA RACE', '^panic:', 'é']");
-        assert_eq!(rules.forbids(b"\xff WARNING: DATA RACE"), Some("DATA RACE"));
-        assert_eq!(rules.forbids("caf\u{e9}".as_bytes()), Some("é"));
-        assert_eq!(rules.forbids(b"no panic: all is well"), None);
+        assert_eq!(rules.find_forbidden(b"\xff WARNING: DATA RACE"), Some("DATA RACE"));
+        assert_eq!(rules.find_forbidden("caf\u{e9}".as_bytes()), Some("é"));
+        assert_eq!(rules.find_forbidden(b"no panic: all is well"), None);
     }
 
     #[test]
-    fn a_leader_says_its_term_and_a_trial_election_makes_none() {
+    fn leader_lines_yield_their_term_and_pre_votes_are_ignored() {
         let rules =
             rules(r"leader = '(?:shard (?<group>\w+): )?became leader at term (?<term>\d+)'");
-        assert_eq!(rules.leads(b"x became leader at term 7"), Some((None, 7)));
-        assert_eq!(rules.leads(b"shard a: became leader at term 7"), Some((Some("a".into()), 7)));
+        assert_eq!(rules.parse_leader_claim(b"x became leader at term 7"), Some((None, 7)));
+        assert_eq!(
+            rules.parse_leader_claim(b"shard a: became leader at term 7"),
+            Some((Some("a".into()), 7))
+        );
         for no in [
             "pre-vote: became leader at term 7",
             "PreCandidate became leader at term 7",
             "became leader at term 99999999999999999999999",
             "became follower at term 7",
         ] {
-            assert_eq!(rules.leads(no.as_bytes()), None, "{no}");
+            assert_eq!(rules.parse_leader_claim(no.as_bytes()), None, "{no}");
         }
     }
 }

@@ -12,38 +12,38 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 
-use super::Described;
-use super::asker::{self, No};
-use crate::systems::{Asked, Member, Standing};
+use super::ClusterFileSystem;
+use super::probe::{self, ProbeError};
+use crate::systems::{AdminRequestOutcome, Member, MembershipView};
 
 /// Timeout of one `join` or `leave` command.
-const CHANGE_BOUND: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of the `members` command.
-const LIST_BOUND: Duration = Duration::from_secs(2);
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Names and addresses of the nodes that were added but do not serve requests yet.
 #[derive(Default)]
-pub(super) struct Newcomers(Mutex<BTreeSet<String>>);
+pub(super) struct JoiningNodes(Mutex<BTreeSet<String>>);
 
-impl Newcomers {
-    fn change(&self, act: impl FnOnce(&mut BTreeSet<String>)) {
-        act(&mut self.0.lock().expect("no holder of this lock panics"));
+impl JoiningNodes {
+    fn update(&self, modify: impl FnOnce(&mut BTreeSet<String>)) {
+        modify(&mut self.0.lock().expect("no holder of this lock panics"));
     }
 
-    fn has(&self, node: &str) -> bool {
+    fn contains(&self, node: &str) -> bool {
         self.0.lock().expect("no holder of this lock panics").contains(node)
     }
 }
 
-impl Described {
+impl ClusterFileSystem {
     /// Returns whether `member` leads and, if so, its member list; `None` without `members`.
-    pub(super) async fn standing_of(&self, member: &Member) -> Result<Option<Standing>> {
+    pub(super) async fn query_membership(&self, member: &Member) -> Result<Option<MembershipView>> {
         let Some(command) = &self.settings.cluster.members else { return Ok(None) };
-        let leads = self.leads(member).await;
+        let leads = self.is_leader(member).await;
         if !leads {
             // Only the leader is asked for the member list.
-            return Ok(Some(Standing {
+            return Ok(Some(MembershipView {
                 leads,
                 term: 0,
                 voters: Vec::new(),
@@ -51,79 +51,95 @@ impl Described {
                 changing: false,
             }));
         }
-        let place = (&*self.path, &*self.settings.files);
-        let said = asker::run(command, &self.of_node(member), place, LIST_BOUND).await;
-        let said = said.map_err(|why| anyhow!("`members`: {why}"))?;
-        let listed = said.lines().filter_map(member_in);
-        let (learners, voters) = listed.partition(|name| self.newcomers.has(name));
-        Ok(Some(Standing { leads, term: 0, voters, learners, changing: false }))
+        let location = (&*self.path, &*self.settings.files);
+        let output =
+            probe::run_command(command, &self.node_variables(member), location, LIST_TIMEOUT).await;
+        let output = output.map_err(|why| anyhow!("`members`: {why}"))?;
+        let listed = output.lines().filter_map(parse_member);
+        let (learners, voters) = listed.partition(|name| self.newcomers.contains(name));
+        Ok(Some(MembershipView { leads, term: 0, voters, learners, changing: false }))
     }
 
     /// Runs `join` for each node in `add`, then `leave` for each in `remove`. Stops at the first
     /// command that does not succeed.
-    pub(super) async fn change(&self, leader: &Member, add: &[Member], remove: &[Member]) -> Asked {
+    pub(super) async fn run_membership_change(
+        &self,
+        leader: &Member,
+        add: &[Member],
+        remove: &[Member],
+    ) -> AdminRequestOutcome {
         for node in add {
-            let asked = self.tell(leader, node, self.settings.cluster.join.as_deref()).await;
-            if matches!(asked, Asked::Done | Asked::Unknown(_)) {
+            let result = self
+                .run_membership_command(leader, node, self.settings.cluster.join.as_deref())
+                .await;
+            if matches!(result, AdminRequestOutcome::Done | AdminRequestOutcome::Unknown(_)) {
                 self.newcomers
-                    .change(|all| all.extend([node.id.clone(), node.address.to_string()]));
+                    .update(|all| all.extend([node.id.clone(), node.address.to_string()]));
             }
-            if asked != Asked::Done {
-                return asked;
+            if result != AdminRequestOutcome::Done {
+                return result;
             }
         }
         for node in remove {
-            let asked = self.tell(leader, node, self.settings.cluster.leave.as_deref()).await;
-            if asked != Asked::Done {
-                return asked;
+            let result = self
+                .run_membership_command(leader, node, self.settings.cluster.leave.as_deref())
+                .await;
+            if result != AdminRequestOutcome::Done {
+                return result;
             }
         }
-        Asked::Done
+        AdminRequestOutcome::Done
     }
 
     /// Counts a joining node as a full member once it serves requests.
-    pub(super) async fn accept(&self, node: &Member) -> Asked {
+    pub(super) async fn promote_if_ready(&self, node: &Member) -> AdminRequestOutcome {
         let status = crate::systems::System::status(self, node).await;
         match status {
             Ok(status) if status.ready => {
                 let address = node.address.to_string();
-                self.newcomers.change(|all| all.retain(|it| *it != node.id && *it != address));
-                Asked::Done
+                self.newcomers.update(|all| all.retain(|it| *it != node.id && *it != address));
+                AdminRequestOutcome::Done
             }
-            Ok(status) => {
-                Asked::NotYet(format!("{} is not serving requests yet: {}", node.id, status.said))
-            }
-            Err(error) => Asked::NotYet(format!("{error:#}")),
+            Ok(status) => AdminRequestOutcome::NotYet(format!(
+                "{} is not serving requests yet: {}",
+                node.id, status.said
+            )),
+            Err(error) => AdminRequestOutcome::NotYet(format!("{error:#}")),
         }
     }
 
-    async fn tell(&self, leader: &Member, node: &Member, command: Option<&str>) -> Asked {
+    async fn run_membership_command(
+        &self,
+        leader: &Member,
+        node: &Member,
+        command: Option<&str>,
+    ) -> AdminRequestOutcome {
         let Some(command) = command else {
-            return Asked::Refused(
+            return AdminRequestOutcome::Refused(
                 "the cluster file has no command for this membership change".into(),
             );
         };
-        let variables = self.of_node(node).with("LEADER", leader.id.clone());
-        let place = (&*self.path, &*self.settings.files);
-        match asker::run(command, &variables, place, CHANGE_BOUND).await {
-            Ok(_) => Asked::Done,
-            Err(No::Late(why)) => Asked::Unknown(why),
-            Err(No::Said(why)) => Asked::NotYet(why),
+        let variables = self.node_variables(node).with("LEADER", leader.id.clone());
+        let location = (&*self.path, &*self.settings.files);
+        match probe::run_command(command, &variables, location, CHANGE_TIMEOUT).await {
+            Ok(_) => AdminRequestOutcome::Done,
+            Err(ProbeError::TimedOut(why)) => AdminRequestOutcome::Unknown(why),
+            Err(ProbeError::Failed(why)) => AdminRequestOutcome::NotYet(why),
         }
     }
 
-    async fn leads(&self, member: &Member) -> bool {
-        match (&self.settings.cluster.leader, self.leaders.leads(&member.id)) {
+    async fn is_leader(&self, member: &Member) -> bool {
+        match (&self.settings.cluster.leader, self.leaders.is_leader(&member.id)) {
             (_, Some(leads)) => leads,
-            (Some(leader), None) => self.ask(member, leader).await.is_ok(),
+            (Some(leader), None) => self.run_probe(member, leader).await.is_ok(),
             (None, None) => false,
         }
     }
 }
 
 /// Extracts a member from a line of output: its IPv4 address, or else a name such as `n2`.
-fn member_in(line: &str) -> Option<String> {
-    let words = || line.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '.');
+fn parse_member(line: &str) -> Option<String> {
+    let words = || line.split(|c: char| !c.is_ascii_alphanumeric() && c != '.');
     let address = words().find(|word| word.parse::<Ipv4Addr>().is_ok());
     let is_name = |word: &&str| {
         let number = word.strip_prefix('n');
@@ -138,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_line_names_a_member_by_address_or_by_name() {
-        let found = |line: &str| member_in(line).unwrap_or_default();
+        let found = |line: &str| parse_member(line).unwrap_or_default();
         assert_eq!(found("8e9e, started, n1, http://10.77.0.1:2380, false"), "10.77.0.1");
         assert_eq!(found(r#"peerURLs":["http://10.77.0.4:2380"#), "10.77.0.4");
         assert_eq!(found("  voter n12 (leader)"), "n12");

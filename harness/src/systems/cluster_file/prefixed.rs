@@ -3,34 +3,40 @@
 
 use std::time::Duration;
 
-use squall_workloads::{BoxFuture, Ended, ErrorNote, Request, Stamp, StoreClient};
+use squall_workloads::{
+    BoxFuture, IdempotencyKey, OperationError, RequestResult, StoreClient, StoreRequest,
+};
 
 /// A client wrapper that prefixes every key before sending a request.
-pub(super) struct Prefixed {
+pub(super) struct PrefixedClient {
     client: Box<dyn StoreClient>,
     prefix: String,
     /// The most recently prepared request, with its keys prefixed.
-    request: Option<Request>,
+    request: Option<StoreRequest>,
 }
 
-impl Prefixed {
-    pub(super) fn new(client: Box<dyn StoreClient>, prefix: &str) -> Prefixed {
-        Prefixed { client, prefix: prefix.to_owned(), request: None }
+impl PrefixedClient {
+    pub(super) fn new(client: Box<dyn StoreClient>, prefix: &str) -> PrefixedClient {
+        PrefixedClient { client, prefix: prefix.to_owned(), request: None }
     }
 }
 
-impl StoreClient for Prefixed {
+impl StoreClient for PrefixedClient {
     fn prepare<'a>(
         &'a mut self,
-        request: &'a Request,
-        stamp: Stamp,
+        request: &'a StoreRequest,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         let request = self.request.insert(request.prefixed(&self.prefix));
         self.client.prepare(request, stamp, deadline)
     }
 
-    fn perform<'a>(&'a mut self, request: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         let request = self.request.get_or_insert_with(|| request.prefixed(&self.prefix));
         self.client.perform(request, deadline)
     }

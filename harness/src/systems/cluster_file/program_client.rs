@@ -14,133 +14,144 @@ use std::time::Duration;
 use litemap::LiteMap;
 use serde_json::{Value, json};
 use squall_checker::history::mark::REFUSED;
-use squall_nemeses::patience::Patience;
+use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{
-    Argument, BoxFuture, Ended, ErrorNote, Function, Micro, Operation, Outcome, Request, Seen,
-    Stamp, StoreClient, Transaction, TransactionKind,
+    BoxFuture, ClientFunction, ClientMicroOp, ClientOperation, ClientOutcome, ClientTransaction,
+    IdempotencyKey, ObservedValue, OperationArgument, OperationError, RequestResult, StoreClient,
+    StoreRequest, TransactionWorkloadKind,
 };
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 
-use super::answer::Answer;
-use super::format::Variables;
-use super::http_client::{seen_in, settled};
-use super::leaders::Leaders;
+use super::format::CommandVariables;
+use super::http_client::{parse_json_value, refine_outcome};
+use super::leaders::LeaderTracker;
+use super::response::ProgramResponse;
 use super::transactions;
-use crate::patience::within;
+use crate::deadline::with_deadline;
 use crate::sandbox::user;
 use crate::systems::Member;
 use crate::tasks;
 
 /// A key that is never written. A new process reads it to connect before the test starts.
-const UNWRITTEN: &str = "squall-unwritten";
+const UNWRITTEN_KEY: &str = "squall-unwritten";
 
 /// Error message for an operation that the client program did not answer by its deadline.
-pub(crate) const CUT_SHORT: &str = "the client program did not answer in time";
+pub(crate) const OPERATION_TIMED_OUT: &str = "the client program did not answer in time";
 
 /// Error message for a client program that starts too slowly, possibly because of machine load.
-pub(super) const SILENT: &str = "timed out waiting for the response to the first request";
+pub(super) const START_TIMED_OUT: &str = "timed out waiting for the response to the first request";
 
 /// Extra time allowed for a response after the operation's deadline.
-const LATE: Duration = Duration::from_millis(100);
+const GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// Time for a new process to answer its first request; enough to start an interpreter under load.
-const START_BOUND: Duration = Duration::from_secs(6);
+const START_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The `timeout` value sent to a new process in its first request.
-const QUESTION_BOUND: Duration = Duration::from_secs(1);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for a process to flush buffered output after its standard input is closed.
-const BUFFER_BOUND: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limit on processes starting at once; more would only slow each other down.
-const STARTS_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_STARTS: usize = 4;
 
 /// The client processes of one run, and the settings needed to start more.
-pub(super) struct Programs {
+pub(super) struct ClientProcessPool {
     command: String,
-    variables: Variables,
+    variables: CommandVariables,
     path: String,
     files: PathBuf,
     /// File that collects the processes' standard error.
     log: Option<PathBuf>,
-    leaders: Leaders,
+    leaders: LeaderTracker,
     /// Node names to send in requests instead of `n1`, `n2`, …; empty to keep those.
-    told: Vec<String>,
+    node_aliases: Vec<String>,
     /// First request for a new process in transactional workloads; `None` for a plain read.
-    first: Option<Transaction>,
+    first_transaction: Option<ClientTransaction>,
     /// Processes started before the workload, not yet assigned to a client.
-    spare: Mutex<Vec<Process>>,
+    spare: Mutex<Vec<ClientProcess>>,
     /// Processes with no request in flight, keyed by the client that last used them.
-    idle: Mutex<LiteMap<String, Box<Process>>>,
+    idle: Mutex<LiteMap<String, Box<ClientProcess>>>,
 }
 
-impl Programs {
+impl ClientProcessPool {
     pub(super) fn new(
         command: String,
-        variables: Variables,
+        variables: CommandVariables,
         (path, files): (String, PathBuf),
         log: Option<PathBuf>,
-        leaders: Leaders,
-    ) -> Programs {
-        Programs {
+        leaders: LeaderTracker,
+    ) -> ClientProcessPool {
+        ClientProcessPool {
             command,
             variables,
             path,
             files,
             log,
             leaders,
-            told: Vec::new(),
-            first: None,
+            node_aliases: Vec::new(),
+            first_transaction: None,
             spare: Mutex::default(),
             idle: Mutex::default(),
         }
     }
 
     /// Makes the first request a transaction of this kind, as the program may support nothing else.
-    pub(super) fn asked_first(self, kind: Option<TransactionKind>) -> Programs {
-        let key = || UNWRITTEN.into();
+    pub(super) fn with_first_transaction(
+        self,
+        kind: Option<TransactionWorkloadKind>,
+    ) -> ClientProcessPool {
+        let key = || UNWRITTEN_KEY.into();
         let first = match kind {
-            None | Some(TransactionKind::Queue | TransactionKind::Lock) => None,
-            Some(TransactionKind::ListAppend) => {
-                Some(Transaction::new([Micro::ReadList { key: key() }]))
+            None | Some(TransactionWorkloadKind::Queue | TransactionWorkloadKind::Lock) => None,
+            Some(TransactionWorkloadKind::ListAppend) => {
+                Some(ClientTransaction::new([ClientMicroOp::ReadList { key: key() }]))
             }
-            Some(TransactionKind::Bank) => Some(Transaction::balances([key()], 0)),
-            Some(_) => Some(Transaction::new([Micro::Read { key: key() }])),
+            Some(TransactionWorkloadKind::Bank) => Some(ClientTransaction::balances([key()], 0)),
+            Some(_) => Some(ClientTransaction::new([ClientMicroOp::Read { key: key() }])),
         };
-        Programs { first, ..self }
+        ClientProcessPool { first_transaction: first, ..self }
     }
 
     /// Sets the node names to send in requests, in node order.
-    pub(super) fn telling(self, told: Vec<String>) -> Programs {
-        Programs { told, ..self }
+    pub(super) fn with_node_aliases(self, node_aliases: Vec<String>) -> ClientProcessPool {
+        ClientProcessPool { node_aliases, ..self }
     }
 
     /// Returns the name under which the client program knows `node`.
-    fn told<'a>(&'a self, node: &'a str) -> &'a str {
-        let place = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
-        let told = place.and_then(|number| self.told.get(number.checked_sub(1)?));
+    fn node_alias<'a>(&'a self, node: &'a str) -> &'a str {
+        let node_number = node.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
+        let told = node_number.and_then(|number| self.node_aliases.get(number.checked_sub(1)?));
         told.map_or(node, String::as_str)
     }
 
     /// Starts `n` spare processes, a few at a time.
-    pub(super) async fn stock(self: &Arc<Self>, nodes: &[Member], n: usize) -> Result<(), String> {
+    pub(super) async fn start_spares(
+        self: &Arc<Self>,
+        nodes: &[Member],
+        n: usize,
+    ) -> Result<(), String> {
         let mut starts = JoinSet::new();
         for node in nodes.iter().cycle().take(n) {
             let (programs, node) = (Arc::clone(self), node.id.clone());
             starts.spawn(async move { programs.start(&node).await });
-            if starts.len() >= STARTS_AT_ONCE {
-                self.keep(starts.join_next().await)?;
+            if starts.len() >= MAX_CONCURRENT_STARTS {
+                self.add_spare(starts.join_next().await)?;
             }
         }
         while !starts.is_empty() {
-            self.keep(starts.join_next().await)?;
+            self.add_spare(starts.join_next().await)?;
         }
         Ok(())
     }
 
-    fn keep(&self, started: Option<Result<Started, JoinError>>) -> Result<(), String> {
+    fn add_spare(
+        &self,
+        started: Option<Result<ProcessStartResult, JoinError>>,
+    ) -> Result<(), String> {
         if let Some(started) = started {
             let process = started.unwrap_or_else(|panic| Err(panic.to_string()))?;
             lock(&self.spare).push(*process);
@@ -149,21 +160,27 @@ impl Programs {
     }
 
     /// Starts a process and waits for its response to a read of a key that is never written.
-    async fn start(&self, node: &str) -> Started {
+    async fn start(&self, node: &str) -> ProcessStartResult {
         let mut process = self.spawn()?;
-        let node = self.told(node);
-        let first = match &self.first {
-            Some(transaction) => transactions::question(transaction, node, QUESTION_BOUND),
-            None => line(&Operation::read(UNWRITTEN), node, QUESTION_BOUND),
+        let node = self.node_alias(node);
+        let first = match &self.first_transaction {
+            Some(transaction) => {
+                transactions::encode_request(transaction, node, FIRST_REQUEST_TIMEOUT)
+            }
+            None => {
+                encode_operation(&ClientOperation::read(UNWRITTEN_KEY), node, FIRST_REQUEST_TIMEOUT)
+            }
         };
-        let limit = Patience::with(START_BOUND, process.child.id());
-        match within(&limit, process.ask(&first)).await {
-            None => Err(process.why_silent().await),
-            Some(Err(error)) => Err(match self.last_complaint() {
+        let limit = AdaptiveDeadline::for_processes(START_TIMEOUT, process.child.id());
+        match with_deadline(&limit, process.send_request(&first)).await {
+            None => Err(process.diagnose_timeout().await),
+            Some(Err(error)) => Err(match self.last_stderr_line() {
                 Some(complaint) if error.starts_with("it ended") => format!("{error}: {complaint}"),
                 _ => error,
             }),
-            Some(Ok(Answer::Ok(value))) if self.first.is_none() && !is_nothing(&value) => {
+            Some(Ok(ProgramResponse::Ok(value)))
+                if self.first_transaction.is_none() && !is_empty_value(&value) =>
+            {
                 Err(format!("the client program returned {value} for a key that was never written"))
             }
             // Accept errors too: a partitioned node may refuse the read, which is no client bug.
@@ -172,13 +189,13 @@ impl Programs {
     }
 
     /// Returns the last non-empty line of the shared stderr log, cut to 200 characters.
-    fn last_complaint(&self) -> Option<String> {
+    fn last_stderr_line(&self) -> Option<String> {
         let text = std::fs::read_to_string(self.log.as_ref()?).ok()?;
         let last = text.lines().rfind(|line| !line.trim().is_empty())?.trim();
         Some(last.chars().take(200).collect())
     }
 
-    fn spawn(&self) -> Started {
+    fn spawn(&self) -> ProcessStartResult {
         let log = self
             .log
             .as_ref()
@@ -197,81 +214,87 @@ impl Programs {
         let input = child.stdin.take().expect("its input was asked to be a pipe");
         let output = child.stdout.take().expect("its output was asked to be a pipe");
         let output = BufReader::new(output).lines();
-        Ok(Box::new(Process { child, input: Some(input), output, answered: 0, stays: false }))
+        Ok(Box::new(ClientProcess {
+            child,
+            input: Some(input),
+            output,
+            n_responses: 0,
+            keep_alive: false,
+        }))
     }
 }
 
 /// Returns whether `value` is what an unwritten key reads as: null or an empty set.
-fn is_nothing(value: &Value) -> bool {
+fn is_empty_value(value: &Value) -> bool {
     value.is_null() || *value == json!([])
 }
 
-fn lock<T>(what: &Mutex<T>) -> MutexGuard<'_, T> {
-    what.lock().expect("no holder of this lock panics")
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder of this lock panics")
 }
 
 /// A newly started client process, or the reason why starting it failed.
-type Started = Result<Box<Process>, String>;
+type ProcessStartResult = Result<Box<ClientProcess>, String>;
 
 /// A running client program.
-struct Process {
+struct ClientProcess {
     child: Child,
     /// The process's standard input; `None` once it is closed.
     input: Option<ChildStdin>,
     output: Lines<BufReader<ChildStdout>>,
     /// Number of responses read so far.
-    answered: u64,
+    n_responses: u64,
     /// Whether the last response set `keep`, so that the process survives an unknown outcome.
-    stays: bool,
+    keep_alive: bool,
 }
 
-impl Drop for Process {
+impl Drop for ClientProcess {
     fn drop(&mut self) {
         user::kill_group(self.child.id());
     }
 }
 
-impl Process {
+impl ClientProcess {
     /// Sends one request line and reads one response line.
-    async fn ask(&mut self, line: &str) -> Result<Answer, String> {
-        self.stays = false;
+    async fn send_request(&mut self, line: &str) -> Result<ProgramResponse, String> {
+        self.keep_alive = false;
         // Output that is already waiting would be mistaken for this request's response.
         let early = tokio::time::timeout(Duration::ZERO, self.output.next_line()).await;
         if let Ok(Ok(Some(early))) = early {
             let early: String = early.chars().take(80).collect();
             return Err(format!(
                 "the program responded to request {} more than once: `{early}`",
-                self.answered
+                self.n_responses
             ));
         }
         let closed = || "it ended, or closed its standard input".to_owned();
         let input = self.input.as_mut().ok_or_else(closed)?;
         input.write_all(format!("{line}\n").as_bytes()).await.map_err(|_| closed())?;
-        let said = self.output.next_line().await.map_err(|error| error.to_string())?;
-        let said = said.ok_or_else(|| "it ended without sending a response".to_owned())?;
-        self.answered += 1;
-        let (answer, stays) = Answer::parse(&said)
-            .map_err(|error| format!("output line {}: {error}", self.answered))?;
-        self.stays = stays;
+        let response = self.output.next_line().await.map_err(|error| error.to_string())?;
+        let response = response.ok_or_else(|| "it ended without sending a response".to_owned())?;
+        self.n_responses += 1;
+        let (answer, keep_alive) = ProgramResponse::parse(&response)
+            .map_err(|error| format!("output line {}: {error}", self.n_responses))?;
+        self.keep_alive = keep_alive;
         Ok(answer)
     }
 
     /// Explains why the process has not responded. If it responds once its input is closed, it
     /// buffers its output; if it has not even read the request, it is just slow.
-    async fn why_silent(mut self) -> String {
+    async fn diagnose_timeout(mut self) -> String {
         let unread = self.input.as_ref().and_then(|input| rustix::io::ioctl_fionread(input).ok());
         if unread.is_some_and(|bytes| bytes > 0) {
-            return SILENT.into();
+            return START_TIMED_OUT.into();
         }
         self.input = None;
-        let limit = Patience::with(BUFFER_BOUND, self.child.id());
-        match within(&limit, self.output.next_line()).await {
+        let limit = AdaptiveDeadline::for_processes(FLUSH_TIMEOUT, self.child.id());
+        match with_deadline(&limit, self.output.next_line()).await {
             Some(Ok(Some(_))) => {
                 "the program responded only after its standard input was closed; flush standard \
                  output after each line"
                     .into()
             }
-            _ => SILENT.into(),
+            _ => START_TIMED_OUT.into(),
         }
     }
 
@@ -281,78 +304,79 @@ impl Process {
 }
 
 /// The state of the process behind a client.
-enum Worker {
+enum ClientProcessState {
     /// The process has started and can take a request.
-    Ready(Box<Process>),
+    Ready(Box<ClientProcess>),
     /// The process is starting in a background task, which survives client timeouts.
-    Starting(JoinHandle<Started>),
+    Starting(JoinHandle<ProcessStartResult>),
     Missing,
 }
 
 /// A store client that forwards its requests to a client process.
 pub(super) struct ProgramClient {
-    programs: Arc<Programs>,
+    programs: Arc<ClientProcessPool>,
     name: String,
     node: String,
-    worker: Worker,
+    worker: ClientProcessState,
 }
 
 impl ProgramClient {
-    pub(super) fn new(programs: Arc<Programs>, name: &str, node: &str) -> ProgramClient {
+    pub(super) fn new(programs: Arc<ClientProcessPool>, name: &str, node: &str) -> ProgramClient {
         // A client that moves to another node keeps its process, with its connections.
         let known = lock(&programs.idle).remove(name);
         let process = known.or_else(|| lock(&programs.spare).pop().map(Box::new));
-        let worker = process.map_or(Worker::Missing, Worker::Ready);
+        let worker = process.map_or(ClientProcessState::Missing, ClientProcessState::Ready);
         ProgramClient { programs, name: name.into(), node: node.into(), worker }
     }
 
     /// Drops the current process and starts a new one in the background.
-    pub(super) fn replace(&mut self) {
+    pub(super) fn restart_process(&mut self) {
         let (programs, node) = (Arc::clone(&self.programs), self.node.clone());
-        self.worker = Worker::Starting(tasks::spawn(async move { programs.start(&node).await }));
+        self.worker =
+            ClientProcessState::Starting(tasks::spawn(async move { programs.start(&node).await }));
     }
 
     /// Sends one request line to the client process and returns its response.
     ///
     /// # Errors
     /// If the outcome is unknown, because the process timed out or broke the protocol.
-    pub(super) async fn ask(
+    pub(super) async fn send_request(
         &mut self,
-        question: &str,
+        request: &str,
         deadline: Duration,
-    ) -> Result<Answer, ErrorNote> {
-        let Worker::Ready(process) = &mut self.worker else {
-            return Ok(Answer::Failed("the client program is not running".into()));
+    ) -> Result<ProgramResponse, OperationError> {
+        let ClientProcessState::Ready(process) = &mut self.worker else {
+            return Ok(ProgramResponse::Failed("the client program is not running".into()));
         };
-        match tokio::time::timeout(deadline + LATE, process.ask(question)).await {
+        match tokio::time::timeout(deadline + GRACE_PERIOD, process.send_request(request)).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(ErrorNote::new("client", error)),
-            Err(_) => Err(ErrorNote::new("timeout", CUT_SHORT)),
+            Ok(Err(error)) => Err(OperationError::new("client", error)),
+            Err(_) => Err(OperationError::new("timeout", OPERATION_TIMED_OUT)),
         }
     }
 
     /// Replaces the process, which may still send a late response, unless it asked to be kept.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn abandon_process(&mut self) {
         // A process that is still starting has no operation in flight.
-        if matches!(&self.worker, Worker::Ready(process) if !process.stays) {
-            self.replace();
+        if matches!(&self.worker, ClientProcessState::Ready(process) if !process.keep_alive) {
+            self.restart_process();
         }
     }
 
     /// Waits until a process is running, starting one if necessary.
-    pub(super) async fn ready(&mut self) -> Result<(), String> {
-        if let Worker::Ready(process) = &mut self.worker
+    pub(super) async fn ensure_running(&mut self) -> Result<(), String> {
+        if let ClientProcessState::Ready(process) = &mut self.worker
             && process.is_running()
         {
             return Ok(());
         }
-        if !matches!(self.worker, Worker::Starting(_)) {
-            self.replace();
+        if !matches!(self.worker, ClientProcessState::Starting(_)) {
+            self.restart_process();
         }
-        if let Worker::Starting(start) = &mut self.worker {
+        if let ClientProcessState::Starting(start) = &mut self.worker {
             let started = start.await.unwrap_or_else(|panic| Err(panic.to_string()));
-            self.worker = Worker::Missing;
-            self.worker = Worker::Ready(started?);
+            self.worker = ClientProcessState::Missing;
+            self.worker = ClientProcessState::Ready(started?);
         }
         Ok(())
     }
@@ -360,66 +384,77 @@ impl ProgramClient {
 
 impl Drop for ProgramClient {
     fn drop(&mut self) {
-        if let Worker::Ready(process) = std::mem::replace(&mut self.worker, Worker::Missing) {
+        if let ClientProcessState::Ready(process) =
+            std::mem::replace(&mut self.worker, ClientProcessState::Missing)
+        {
             lock(&self.programs.idle).insert(std::mem::take(&mut self.name), process);
         }
     }
 }
 
 /// Encodes an operation as the JSON line that a client program reads.
-fn line(operation: &Operation, node: &str, deadline: Duration) -> String {
-    let is_delete = operation.f == Function::Write && operation.argument == Argument::None;
+fn encode_operation(operation: &ClientOperation, node: &str, deadline: Duration) -> String {
+    let is_delete =
+        operation.f == ClientFunction::Write && operation.argument == OperationArgument::None;
     let mut line = json!({
         "f": if is_delete { "delete" } else { operation.f.name() },
-        "type": type_of(operation.f),
+        "type": object_type(operation.f),
         "key": &*operation.key,
         "node": node,
         "timeout": deadline.as_secs_f64(),
     });
     match operation.argument {
-        Argument::None => {}
-        Argument::Value(value) => line["value"] = value.into(),
-        Argument::Pair(expected, new) => line["value"] = json!([expected, new]),
+        OperationArgument::None => {}
+        OperationArgument::Value(value) => line["value"] = value.into(),
+        OperationArgument::Pair(expected, new) => line["value"] = json!([expected, new]),
     }
     line.to_string()
 }
 
 /// Returns the request's `type` field: the kind of object that `f` operates on.
-fn type_of(f: Function) -> &'static str {
+fn object_type(f: ClientFunction) -> &'static str {
     match f {
-        Function::Read | Function::Write | Function::Cas => "register",
-        Function::Increment | Function::ReadCounter => "counter",
-        Function::AddElement | Function::ReadSet => "set",
+        ClientFunction::Read | ClientFunction::Write | ClientFunction::Cas => "register",
+        ClientFunction::Increment | ClientFunction::ReadCounter => "counter",
+        ClientFunction::AddElement | ClientFunction::ReadSet => "set",
     }
 }
 
 impl StoreClient for ProgramClient {
     fn prepare<'a>(
         &'a mut self,
-        _request: &'a Request,
-        _stamp: Stamp,
+        _request: &'a StoreRequest,
+        _stamp: IdempotencyKey,
         _deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
-        Box::pin(async move { self.ready().await.map_err(|error| ErrorNote::new("client", error)) })
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
+        Box::pin(async move {
+            self.ensure_running().await.map_err(|error| OperationError::new("client", error))
+        })
     }
 
-    fn perform<'a>(&'a mut self, request: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
-            let node = self.programs.told(&self.node);
-            let question = match request {
-                Request::Operation(operation) => line(operation, node, deadline),
-                Request::Transaction(it) => transactions::question(it, node, deadline),
+            let node = self.programs.node_alias(&self.node);
+            let line = match request {
+                StoreRequest::Operation(operation) => encode_operation(operation, node, deadline),
+                StoreRequest::Transaction(it) => transactions::encode_request(it, node, deadline),
             };
-            let answer = self.ask(&question, deadline).await;
+            let answer = self.send_request(&line, deadline).await;
             let (outcome, seen) = match (answer, request) {
-                (Err(note), _) => (Outcome::Unknown(note), Vec::new()),
-                (Ok(answer), Request::Operation(it)) => (concluded(it, answer), Vec::new()),
-                (Ok(answer), Request::Transaction(it)) => transactions::concluded(it, answer),
+                (Err(note), _) => (ClientOutcome::Unknown(note), Vec::new()),
+                (Ok(answer), StoreRequest::Operation(it)) => (to_outcome(it, answer), Vec::new()),
+                (Ok(answer), StoreRequest::Transaction(it)) => {
+                    transactions::to_completion(it, answer)
+                }
             };
-            if matches!(outcome, Outcome::Unknown(_)) {
-                self.forget();
+            if matches!(outcome, ClientOutcome::Unknown(_)) {
+                self.abandon_process();
             }
-            (settled(request, outcome, &self.programs.leaders), seen)
+            (refine_outcome(request, outcome, &self.programs.leaders), seen)
         })
     }
 
@@ -428,23 +463,27 @@ impl StoreClient for ProgramClient {
     }
 
     fn abandon(&mut self) {
-        self.forget();
+        self.abandon_process();
     }
 }
 
-fn concluded(operation: &Operation, answer: Answer) -> Outcome {
+fn to_outcome(operation: &ClientOperation, answer: ProgramResponse) -> ClientOutcome {
     match answer {
-        Answer::Ok(value) if operation.f.changes_nothing() => Outcome::Ok(seen_in(&value)),
-        Answer::Ok(_) => Outcome::Ok(Seen::Nothing),
-        Answer::Differs(value) if operation.f == Function::Cas => {
-            Outcome::Failed(ErrorNote::mismatch(seen_in(&value)))
+        ProgramResponse::Ok(value) if operation.f.is_read_only() => {
+            ClientOutcome::Ok(parse_json_value(&value))
         }
-        Answer::Differs(_) => Outcome::Unknown(ErrorNote::new(
+        ProgramResponse::Ok(_) => ClientOutcome::Ok(ObservedValue::Nothing),
+        ProgramResponse::Differs(value) if operation.f == ClientFunction::Cas => {
+            ClientOutcome::Failed(OperationError::mismatch(parse_json_value(&value)))
+        }
+        ProgramResponse::Differs(_) => ClientOutcome::Unknown(OperationError::new(
             "client",
             "the response `differs` is valid only for a `cas` operation",
         )),
-        Answer::Failed(why) => Outcome::Failed(ErrorNote::new(REFUSED, why)),
-        Answer::Unknown(why) => Outcome::Unknown(ErrorNote::new("unknown", why)),
+        ProgramResponse::Failed(why) => ClientOutcome::Failed(OperationError::new(REFUSED, why)),
+        ProgramResponse::Unknown(why) => {
+            ClientOutcome::Unknown(OperationError::new("unknown", why))
+        }
     }
 }
 
@@ -459,27 +498,33 @@ mod tests {
                 r#"n=0; while read line; do n=$((n+1)); echo "{{\"unknown\":\"$n\",\"keep\":{keep}}}"; done"#
             );
             let place = ("/usr/bin:/bin".to_owned(), PathBuf::from("/"));
-            let programs =
-                Programs::new(script, Variables::default(), place, None, Leaders::default());
+            let programs = ClientProcessPool::new(
+                script,
+                CommandVariables::default(),
+                place,
+                None,
+                LeaderTracker::default(),
+            );
             let mut client = ProgramClient::new(Arc::new(programs), "c", "n1");
-            let request = Request::Operation(Operation::read("k"));
-            let mut said = String::new();
+            let request = StoreRequest::Operation(ClientOperation::read("k"));
+            let mut last_outcome = String::new();
             for _ in 0..2 {
-                client.ready().await.expect("a shell starts");
+                client.ensure_running().await.expect("a shell starts");
                 let (outcome, _) = client.perform(&request, Duration::from_secs(30)).await;
-                said = format!("{outcome:?}");
+                last_outcome = format!("{outcome:?}");
                 client.abandon();
             }
             // The count includes the request that is sent when the process starts.
-            assert!(said.contains(&format!("\"{expected}\"")), "{keep}: {said}");
+            assert!(last_outcome.contains(&format!("\"{expected}\"")), "{keep}: {last_outcome}");
         }
     }
 
     #[test]
     fn an_operation_names_its_type_and_its_node() {
-        let cas = Operation::new(Function::Cas, "k", Argument::Pair(None, 3));
+        let cas = ClientOperation::new(ClientFunction::Cas, "k", OperationArgument::Pair(None, 3));
         let line: Value =
-            serde_json::from_str(&line(&cas, "n2", Duration::from_millis(500))).unwrap();
+            serde_json::from_str(&encode_operation(&cas, "n2", Duration::from_millis(500)))
+                .unwrap();
         let expected = json!({
             "f": "cas", "type": "register", "key": "k", "node": "n2", "timeout": 0.5, "value": [null, 3],
         });
@@ -488,12 +533,17 @@ mod tests {
 
     #[test]
     fn only_a_compare_and_set_can_differ() {
-        let read = Operation::read("k");
-        assert!(matches!(concluded(&read, Answer::Differs(json!(1))), Outcome::Unknown(_)));
-        let cas = Operation::new(Function::Cas, "k", Argument::Pair(Some(1), 3));
-        let Outcome::Failed(note) = concluded(&cas, Answer::Differs(json!(2))) else {
+        let read = ClientOperation::read("k");
+        assert!(matches!(
+            to_outcome(&read, ProgramResponse::Differs(json!(1))),
+            ClientOutcome::Unknown(_)
+        ));
+        let cas =
+            ClientOperation::new(ClientFunction::Cas, "k", OperationArgument::Pair(Some(1), 3));
+        let ClientOutcome::Failed(note) = to_outcome(&cas, ProgramResponse::Differs(json!(2)))
+        else {
             panic!("it changed nothing");
         };
-        assert_eq!(note.seen, Some(Seen::Number(2)));
+        assert_eq!(note.seen, Some(ObservedValue::Number(2)));
     }
 }

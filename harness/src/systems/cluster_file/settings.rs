@@ -10,42 +10,43 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use squall_checker::history::mark::{LEASE_MS, MODEL};
-use squall_nemeses::disk::Rules;
+use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
-use squall_workloads::{Function, Kind, TransactionKind};
+use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
-use super::Described;
-use super::certificates::PROGRAM as OPENSSL;
-use super::container::Source;
-use super::doors::Doors;
-use super::feeds::FeedPrograms;
-use super::format::{ClusterFile, programs_of};
-use super::http_client::Requests;
-use super::leaders::Leaders;
-use super::members::Newcomers;
-use super::own_faults::OwnFaults;
-use super::span::Span;
+use super::ClusterFileSystem;
+use super::certificates::OPENSSL;
+use super::container::NodeImage;
+use super::custom_faults::CustomFaultRunner;
+use super::feeds::FeedLauncher;
+use super::format::{ClusterFile, referenced_files};
+use super::http_client::HttpProtocol;
+use super::leaders::LeaderTracker;
+use super::members::JoiningNodes;
+use super::readiness::ClientPorts;
+use super::span::ClusterFileDuration;
 use crate::client::Bind;
 use crate::image;
 use crate::sandbox::user::is_scratch;
-use crate::systems::program::{Program, sha256};
-use crate::systems::rhythm::Rhythm;
+use crate::systems::program::{TestedProgram, sha256};
+use crate::systems::recovery_times::StoreRecoveryTimes;
 use crate::systems::{Member, System, SystemSettings, find_program};
 
 /// File stem of the default cluster file, `squall.toml`.
-const USUAL_STEM: &str = "squall";
+const DEFAULT_STEM: &str = "squall";
 
 /// Minimum time between faults if the file gives no recovery times. Some stores take seconds to
 /// elect a leader.
-const SETTLES_IN_MS: u64 = 3_000;
+const DEFAULT_SETTLE_MS: u64 = 3_000;
 
 /// Default limit, in operations per second, for an existing cluster that Squall does not own.
-const RATE_USUAL: u32 = 100;
+const DEFAULT_EXTERNAL_RATE: u32 = 100;
 
 /// The settings of a database that is described by a cluster file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Settings {
+#[schemars(rename = "Settings")]
+pub struct ClusterFileSettings {
     /// The name of the cluster file, without its extension.
     pub name: String,
     /// Number of nodes in the cluster.
@@ -59,21 +60,21 @@ pub struct Settings {
     pub programs: std::collections::BTreeMap<PathBuf, String>,
 }
 
-impl Settings {
+impl ClusterFileSettings {
     /// Parses `text`, the contents of the cluster file at `path`.
     ///
     /// # Errors
     /// A one-line message with the location and the invalid value.
-    pub fn read(path: &Path, text: &str, nodes: u32) -> Result<Settings, String> {
+    pub fn read(path: &Path, text: &str, nodes: u32) -> Result<ClusterFileSettings, String> {
         let cluster = ClusterFile::from_toml(text)?;
         if let Some(http) = &cluster.http {
-            Requests::of(http)?;
+            HttpProtocol::from_table(http)?;
         }
         let path = std::path::absolute(path).map_err(|error| error.to_string())?;
         let files = path.parent().unwrap_or(Path::new("/")).to_owned();
-        let name = name_of(&path);
+        let name = system_name(&path);
         let find = |word: &str| find_program(word);
-        let nodes = if cluster.is_elsewhere() {
+        let nodes = if cluster.is_existing_cluster() {
             u32::try_from(cluster.nodes.len()).unwrap_or(u32::MAX)
         } else {
             nodes
@@ -81,42 +82,44 @@ impl Settings {
         // A command that runs inside an image is not a program on this machine.
         let run = Some(&cluster.run).filter(|_| cluster.image.is_none());
         let lines = [run, cluster.client.as_ref(), cluster.init.as_ref()];
-        let programs = lines.into_iter().flatten().flat_map(|line| programs_of(line, &files, find));
+        let programs =
+            lines.into_iter().flatten().flat_map(|line| referenced_files(line, &files, find));
         let hashed = |path: PathBuf| Some((path.clone(), sha256(&path).ok()?));
         let programs = programs.filter_map(hashed).collect();
-        let mut settings = Settings { name, nodes, programs, files, cluster };
-        let own = settings.own_program().ok().flatten();
+        let mut settings = ClusterFileSettings { name, nodes, programs, files, cluster };
+        let own = settings.configured_program().ok().flatten();
         settings.programs.extend(own.and_then(hashed));
         Ok(settings)
     }
 
     /// Returns the system name for the cluster file at `path`, without reading the file.
-    pub(crate) fn name_at(path: &Path) -> String {
-        std::path::absolute(path).map_or_else(|_| String::new(), |path| name_of(&path))
+    pub(crate) fn name_for_path(path: &Path) -> String {
+        std::path::absolute(path).map_or_else(|_| String::new(), |path| system_name(&path))
     }
 
     /// Returns the path of the plan's cluster file, if the file still exists.
-    pub(crate) fn file(&self) -> Option<PathBuf> {
-        let names = [self.name.as_str(), USUAL_STEM].map(|stem| format!("{stem}.toml"));
+    pub(crate) fn cluster_file_path(&self) -> Option<PathBuf> {
+        let names = [self.name.as_str(), DEFAULT_STEM].map(|stem| format!("{stem}.toml"));
         let mut files = names.into_iter().map(|name| self.files.join(name));
-        files.find(|file| file.is_file() && name_of(file) == self.name)
+        files.find(|file| file.is_file() && system_name(file) == self.name)
     }
 }
 
 /// Derives a system's name from the absolute path of its cluster file.
-fn name_of(path: &Path) -> String {
+fn system_name(path: &Path) -> String {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     // The default file name identifies nothing, so use the directory's name.
     match path.parent().and_then(Path::file_name) {
-        Some(folder) if stem == USUAL_STEM => folder.to_string_lossy().into_owned(),
+        Some(dir) if stem == DEFAULT_STEM => dir.to_string_lossy().into_owned(),
         _ => stem,
     }
 }
 
 /// Interns `text` as a static string. This leaks one string per distinct cluster file name.
-fn kept(text: &str) -> &'static str {
-    static KEPT: OnceLock<Mutex<BTreeSet<&'static str>>> = OnceLock::new();
-    let mut kept = KEPT.get_or_init(Mutex::default).lock().expect("no holder of this lock panics");
+fn intern(text: &str) -> &'static str {
+    static INTERNED: OnceLock<Mutex<BTreeSet<&'static str>>> = OnceLock::new();
+    let mut kept =
+        INTERNED.get_or_init(Mutex::default).lock().expect("no holder of this lock panics");
     if let Some(known) = kept.get(text) {
         return known;
     }
@@ -125,9 +128,9 @@ fn kept(text: &str) -> &'static str {
     text
 }
 
-impl SystemSettings for Settings {
+impl SystemSettings for ClusterFileSettings {
     fn name(&self) -> &'static str {
-        kept(&self.name)
+        intern(&self.name)
     }
 
     fn nodes(&self) -> u32 {
@@ -138,14 +141,14 @@ impl SystemSettings for Settings {
         self.cluster.port
     }
 
-    fn functions(&self) -> &'static [Function] {
+    fn functions(&self) -> &'static [ClientFunction] {
         match self.cluster.http {
-            Some(_) => &[Function::Read, Function::Write],
-            None => &Function::ALL,
+            Some(_) => &[ClientFunction::Read, ClientFunction::Write],
+            None => &ClientFunction::ALL,
         }
     }
 
-    fn transactions(&self) -> Result<(), String> {
+    fn check_transaction_support(&self) -> Result<(), String> {
         match self.cluster.http {
             Some(_) => {
                 Err("`[http]` requests cannot express a transaction; set `client` to a client \
@@ -156,7 +159,7 @@ impl SystemSettings for Settings {
         }
     }
 
-    fn queues_and_locks(&self) -> Result<(), String> {
+    fn check_queue_and_lock_support(&self) -> Result<(), String> {
         match self.cluster.http {
             Some(_) => {
                 Err("`[http]` supports only reads and writes; set `client` to a client program \
@@ -167,41 +170,46 @@ impl SystemSettings for Settings {
         }
     }
 
-    fn says_of_objects(&self, workload: &str) -> Map<String, Value> {
+    fn workload_header_fields(&self, workload: &str) -> Map<String, Value> {
         let model = self.cluster.promises.model_of(workload);
-        let lease = self.cluster.lease.filter(|_| workload == TransactionKind::Lock.name());
+        let lease = self.cluster.lease.filter(|_| workload == TransactionWorkloadKind::Lock.name());
         let model = model.map(|model| (MODEL.to_owned(), model.name().into()));
         let lease = lease.map(|lease| (LEASE_MS.to_owned(), lease.as_ms().into()));
         model.into_iter().chain(lease).collect()
     }
 
-    fn promises(&self) -> Option<String> {
+    fn isolation_level(&self) -> Option<String> {
         self.cluster.promises.isolation().map(str::to_owned)
     }
 
-    fn promises_of(&self, workload: &str) -> Option<String> {
+    fn isolation_level_for(&self, workload: &str) -> Option<String> {
         self.cluster.promises.isolation_of(workload).map(str::to_owned)
     }
 
-    fn promises_anything_of(&self, workload: &str) -> bool {
-        self.cluster.promises.is_made_of(workload)
+    fn has_guarantee_for(&self, workload: &str) -> bool {
+        self.cluster.promises.covers(workload)
     }
 
     fn declared_workloads(&self) -> Option<Vec<&str>> {
-        Some(self.cluster.promises.workloads().unwrap_or_else(|| vec![Kind::Register.name()]))
+        Some(
+            self.cluster
+                .promises
+                .workloads()
+                .unwrap_or_else(|| vec![WorkloadKind::Register.name()]),
+        )
     }
 
-    fn settles_in_ms(&self, latency_ms: u64) -> u64 {
-        let own_ms = self.rhythm().map_or(SETTLES_IN_MS, Rhythm::cycle_ms);
+    fn settle_time_ms(&self, latency_ms: u64) -> u64 {
+        let own_ms = self.recovery_times().map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::cycle_ms);
         own_ms + 25 * latency_ms
     }
 
-    fn rhythm(&self) -> Option<Rhythm> {
+    fn recovery_times(&self) -> Option<StoreRecoveryTimes> {
         let ClusterFile { returns, takes_over, .. } = &self.cluster;
         let is_known = returns.is_some() || takes_over.is_some();
-        is_known.then(|| Rhythm {
-            returns_ms: returns.map_or(0, Span::as_ms),
-            takes_over_ms: takes_over.map_or(0, Span::as_ms),
+        is_known.then(|| StoreRecoveryTimes {
+            restart_ms: returns.map_or(0, ClusterFileDuration::as_ms),
+            failover_ms: takes_over.map_or(0, ClusterFileDuration::as_ms),
         })
     }
 
@@ -217,7 +225,7 @@ impl SystemSettings for Settings {
 
     fn capabilities(&self) -> Vec<Capability> {
         let leader = self.cluster.leader.as_ref().map(|_| Capability::Leader);
-        if self.cluster.is_elsewhere() {
+        if self.cluster.is_existing_cluster() {
             return leader.into_iter().collect();
         }
         let members = self.cluster.members.as_ref();
@@ -231,16 +239,16 @@ impl SystemSettings for Settings {
     }
 
     /// Databases expect a journalling file system.
-    fn disk_rules(&self) -> Rules {
-        Rules::Ext4Ordered
+    fn disk_rules(&self) -> DurabilityRules {
+        DurabilityRules::Ext4Ordered
     }
 
-    fn disclaims_kind(&self, fault: &FaultInfo) -> Option<String> {
+    fn unsupported_fault_reason(&self, fault: &FaultInfo) -> Option<String> {
         let is_listed = self.cluster.disclaims.iter().any(|kind| kind == fault.name);
         is_listed.then(|| "the cluster file lists this fault as not tolerated (`disclaims`)".into())
     }
 
-    fn usual_bind(&self) -> Bind {
+    fn default_bind(&self) -> Bind {
         if self.cluster.leader.is_some() { Bind::Follow } else { Bind::Node }
     }
 
@@ -251,90 +259,94 @@ impl SystemSettings for Settings {
         leader.is_some() || http.is_some() || ready.is_some()
     }
 
-    fn is_described(&self) -> bool {
+    fn is_cluster_file(&self) -> bool {
         true
     }
 
-    fn is_elsewhere(&self) -> bool {
-        self.cluster.is_elsewhere()
+    fn is_external(&self) -> bool {
+        self.cluster.is_existing_cluster()
     }
 
     fn rate_max(&self) -> Option<u32> {
-        self.cluster.is_elsewhere().then(|| self.cluster.rate.unwrap_or(RATE_USUAL))
+        self.cluster
+            .is_existing_cluster()
+            .then(|| self.cluster.rate.unwrap_or(DEFAULT_EXTERNAL_RATE))
     }
 
-    fn own_kinds(&self) -> Vec<&'static FaultInfo> {
-        self.cluster.own_kinds()
+    fn custom_fault_kinds(&self) -> Vec<&'static FaultInfo> {
+        self.cluster.custom_fault_kinds()
     }
 
     fn program_names(&self) -> Vec<String> {
-        self.programs_of_nodes()
+        self.node_program_names()
     }
 
-    fn usual_program(&self) -> Result<(PathBuf, String)> {
+    fn default_program(&self) -> Result<(PathBuf, String)> {
         if let Some(image) = &self.cluster.image {
-            let unpacked = image::open(image, &self.files)?;
-            return Ok((unpacked.folder, unpacked.image.name));
+            let unpacked = image::open_image(image, &self.files)?;
+            return Ok((unpacked.dir, unpacked.image.name));
         }
-        if let Some(own) = self.own_program().map_err(|why| anyhow!(why))? {
+        if let Some(own) = self.configured_program().map_err(|why| anyhow!(why))? {
             return Ok((own, String::new()));
         }
-        let line = if self.is_elsewhere() { self.cluster.client.as_ref() } else { None };
+        let line = if self.is_external() { self.cluster.client.as_ref() } else { None };
         let line = line.unwrap_or(&self.cluster.run);
-        let first = programs_of(line, &self.files, find_program).into_iter().next();
+        let first = referenced_files(line, &self.files, find_program).into_iter().next();
         let path = first
             .context("cannot identify the program under test from the cluster file's commands")?;
         Ok((path, String::new()))
     }
 
-    fn version_in(&self, said: &str) -> Result<String> {
-        Ok(said.lines().next().unwrap_or_default().chars().take(80).collect())
+    fn parse_version(&self, output: &str) -> Result<String> {
+        Ok(output.lines().next().unwrap_or_default().chars().take(80).collect())
     }
 
-    fn open(&self, _latency_ms: u64, program: Option<&Program>) -> Result<Box<dyn System>> {
-        Ok(Box::new(self.described(program)?))
+    fn open(&self, _latency_ms: u64, program: Option<&TestedProgram>) -> Result<Box<dyn System>> {
+        Ok(Box::new(self.build_system(program)?))
     }
 }
 
-impl Settings {
+impl ClusterFileSettings {
     /// Returns `base` plus the extra time allowed if the file declares the store to be slow.
-    pub(crate) fn limit(&self, base: Duration) -> Duration {
-        base + Duration::from_millis(self.rhythm().map_or(0, Rhythm::allowance_ms))
+    pub(crate) fn step_timeout(&self, base: Duration) -> Duration {
+        base + Duration::from_millis(
+            self.recovery_times().map_or(0, StoreRecoveryTimes::step_allowance_ms),
+        )
     }
 
     /// Builds the runner for the file's custom faults on these members.
     ///
     /// # Errors
     /// As [`SystemSettings::open`].
-    pub(crate) fn own_faults(
+    pub(crate) fn custom_fault_runner(
         &self,
         members: &[Member],
-        program: Option<&Program>,
-    ) -> Result<OwnFaults> {
-        let described = self.described(program)?;
-        let of = |member: &Member| described.variables(member, members);
-        let of_none = OwnFaults::of_none(members, of);
-        let variables = members.iter().map(|member| (member.id.clone(), of(member)));
-        let variables = variables.chain([(String::new(), of_none)]).collect();
+        program: Option<&TestedProgram>,
+    ) -> Result<CustomFaultRunner> {
+        let described = self.build_system(program)?;
+        let variables_of = |member: &Member| described.variables(member, members);
+        let cluster_wide = CustomFaultRunner::cluster_variables(members, variables_of);
+        let variables = members.iter().map(|member| (member.id.clone(), variables_of(member)));
+        let variables = variables.chain([(String::new(), cluster_wide)]).collect();
         let (faults, files) = (self.cluster.fault.clone(), self.files.clone());
-        let allowance = self.limit(Duration::ZERO);
-        Ok(OwnFaults { faults, variables, path: described.path, files, allowance })
+        let allowance = self.step_timeout(Duration::ZERO);
+        Ok(CustomFaultRunner { faults, variables, path: described.path, files, allowance })
     }
 
     /// Builds the change feeds, which run the client program.
     ///
     /// # Errors
     /// As [`SystemSettings::open`].
-    pub(crate) fn feeds(
+    pub(crate) fn feed_programs(
         &self,
         members: &[Member],
-        (program, log): (Option<&Program>, PathBuf),
-    ) -> Result<FeedPrograms> {
-        let described = self.described(program)?;
-        let of = |member: &Member| (member.id.clone(), described.variables(member, members));
-        let variables = members.iter().map(of).collect();
+        (program, log): (Option<&TestedProgram>, PathBuf),
+    ) -> Result<FeedLauncher> {
+        let described = self.build_system(program)?;
+        let entry = |member: &Member| (member.id.clone(), described.variables(member, members));
+        let variables = members.iter().map(entry).collect();
         let command = self.cluster.client.clone().unwrap_or_default();
-        Ok(FeedPrograms {
+        Ok(FeedLauncher {
             command,
             variables,
             path: described.path,
@@ -347,12 +359,12 @@ impl Settings {
     ///
     /// # Errors
     /// If a host name cannot be resolved.
-    pub(crate) fn members_elsewhere(&self) -> Result<Vec<Member>> {
-        let places = self.cluster.places().map_err(|why| anyhow!(why))?;
-        Ok((1..).zip(&places).map(|(number, place)| place.member(number)).collect())
+    pub(crate) fn external_members(&self) -> Result<Vec<Member>> {
+        let endpoints = self.cluster.resolve_nodes().map_err(|why| anyhow!(why))?;
+        Ok((1..).zip(&endpoints).map(|(number, endpoint)| endpoint.to_member(number)).collect())
     }
 
-    fn described(&self, program: Option<&Program>) -> Result<Described> {
+    fn build_system(&self, program: Option<&TestedProgram>) -> Result<ClusterFileSystem> {
         if !self.files.is_dir() {
             return Err(anyhow!(
                 "the cluster file's directory {} does not exist; run the cluster file directly \
@@ -360,7 +372,7 @@ impl Settings {
                 self.files.display()
             ));
         }
-        let is_elsewhere = self.cluster.is_elsewhere();
+        let is_elsewhere = self.cluster.is_existing_cluster();
         if is_scratch(&self.files) && !is_elsewhere {
             return Err(anyhow!(
                 "the cluster file is directly in {}, where the nodes cannot see it, because each \
@@ -376,41 +388,41 @@ impl Settings {
             ));
         }
         let path = std::env::var("PATH").unwrap_or_default();
-        let source = self.source(program)?;
+        let source = self.open_image(program)?;
         let program = match program.filter(|_| source.is_none()) {
             Some(program) => {
-                self.starts(&program.path).map_err(|why| anyhow!(why))?;
+                self.check_runs_program(&program.path).map_err(|why| anyhow!(why))?;
                 Some(program.path.clone())
             }
-            None => self.own_program().map_err(|why| anyhow!(why))?,
+            None => self.configured_program().map_err(|why| anyhow!(why))?,
         };
         // Prefer tools next to the program, such as a leader query: they have the same version.
-        let folder = program.as_deref().and_then(Path::parent);
-        let path = folder.map_or(path.clone(), |folder| format!("{}:{path}", folder.display()));
+        let dir = program.as_deref().and_then(Path::parent);
+        let path = dir.map_or(path.clone(), |dir| format!("{}:{path}", dir.display()));
         // Nodes may run through `squall maelstrom`, and Squall itself may not be in `PATH`.
         let own = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
         let path = own.map_or(path.clone(), |own| format!("{path}:{}", own.display()));
-        let requests = self.cluster.http.as_ref().map(Requests::of).transpose();
+        let requests = self.cluster.http.as_ref().map(HttpProtocol::from_table).transpose();
         let requests = requests.map_err(|error| anyhow!(error))?.map(Arc::new);
         let mut settings = self.clone();
         if let Some(program) = &program {
-            settings.cluster = settings.cluster.of_program(program);
+            settings.cluster = settings.cluster.with_program(program);
         }
-        let version = settings.version(&path, program.as_deref());
-        let version = version.or_else(|| source.as_ref().map(Source::name));
-        let places = self.cluster.places().map_err(|why| anyhow!(why))?;
-        Ok(Described {
+        let version = settings.query_version(&path, program.as_deref());
+        let version = version.or_else(|| source.as_ref().map(NodeImage::display_name));
+        let places = self.cluster.resolve_nodes().map_err(|why| anyhow!(why))?;
+        Ok(ClusterFileSystem {
             settings,
-            places,
+            existing_nodes: places,
             program,
             source,
             path,
             version,
             requests,
-            asker: Arc::default(),
-            leaders: Leaders::default(),
-            doors: Doors::default(),
-            newcomers: Newcomers::default(),
+            prober: Arc::default(),
+            leaders: LeaderTracker::default(),
+            client_ports: ClientPorts::default(),
+            newcomers: JoiningNodes::default(),
             certificates: OnceLock::new(),
             programs: OnceLock::new(),
             client_log: OnceLock::new(),

@@ -8,39 +8,39 @@ use serde::{Deserialize, Serialize};
 use crate::parse::duration::{format_time_ms, parse_time_ms};
 
 /// Longest duration accepted; with a longer one, a run would practically never finish.
-const MS_MAX: u64 = 600_000;
+const MAX_MS: u64 = 600_000;
 
 /// A duration of at most ten minutes, written like `6s` or `1500ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Span(u64);
+pub struct ClusterFileDuration(u64);
 
-impl Span {
+impl ClusterFileDuration {
     /// Returns the duration in milliseconds.
     pub fn as_ms(self) -> u64 {
         self.0
     }
 }
 
-impl TryFrom<String> for Span {
+impl TryFrom<String> for ClusterFileDuration {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Span, String> {
+    fn try_from(text: String) -> Result<ClusterFileDuration, String> {
         match parse_time_ms(&text) {
-            Ok(ms) if ms > MS_MAX => Err(format!("`{text}` exceeds the maximum of 10 minutes")),
-            Ok(ms) => Ok(Span(ms)),
+            Ok(ms) if ms > MAX_MS => Err(format!("`{text}` exceeds the maximum of 10 minutes")),
+            Ok(ms) => Ok(ClusterFileDuration(ms)),
             Err(why) => Err(format!("`{text}`: {why}")),
         }
     }
 }
 
-impl From<Span> for String {
-    fn from(span: Span) -> String {
+impl From<ClusterFileDuration> for String {
+    fn from(span: ClusterFileDuration) -> String {
         format_time_ms(span.0)
     }
 }
 
-impl JsonSchema for Span {
+impl JsonSchema for ClusterFileDuration {
     fn schema_name() -> Cow<'static, str> {
         "Span".into()
     }
@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn a_span_is_a_time_of_minutes_at_the_most() {
-        let span = |text: &str| Span::try_from(text.to_owned());
-        assert_eq!(span("6s").map(Span::as_ms), Ok(6_000));
+        let span = |text: &str| ClusterFileDuration::try_from(text.to_owned());
+        assert_eq!(span("6s").map(ClusterFileDuration::as_ms), Ok(6_000));
         assert_eq!(span("1500ms").map(String::from), Ok("1500ms".to_owned()));
         assert_eq!(span("2m").map(String::from), Ok("120s".to_owned()));
         assert!(span("2h").unwrap_err().contains("exceeds the maximum"));

@@ -3,27 +3,27 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::Settings;
-use super::tested::PROGRAM;
+use super::ClusterFileSettings;
+use super::program_under_test::PROGRAM;
 
 /// Timeout of the `version` command.
-const VERSION_BOUND: Duration = Duration::from_secs(5);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Settings {
+impl ClusterFileSettings {
     /// Runs the `version` command and returns the first line of its output, if any.
-    pub(super) fn version(&self, path: &str, program: Option<&Path>) -> Option<String> {
-        let mut asked = std::process::Command::new("timeout");
-        asked
-            .arg(VERSION_BOUND.as_secs().to_string())
+    pub(super) fn query_version(&self, path: &str, program: Option<&Path>) -> Option<String> {
+        let mut command = std::process::Command::new("timeout");
+        command
+            .arg(VERSION_TIMEOUT.as_secs().to_string())
             .args(["/bin/sh", "-c", self.cluster.version.as_ref()?])
             .env_clear()
             .envs([("PATH", path), ("FILES", &self.files.to_string_lossy())])
             .envs(program.map(|program| (PROGRAM, program)))
             .current_dir(&self.files)
             .stdin(std::process::Stdio::null());
-        let output = asked.output().ok()?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        let first = said.lines().next()?.trim();
+        let output = command.output().ok()?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let first = stdout.lines().next()?.trim();
         (!first.is_empty()).then(|| first.chars().take(80).collect())
     }
 }

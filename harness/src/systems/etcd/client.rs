@@ -9,19 +9,19 @@ use base64::prelude::BASE64_STANDARD;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use squall_workloads::{
-    Argument, BoxFuture, Ended, ErrorNote, Function, Operation, Outcome, Request, Seen, Stamp,
-    StoreClient,
+    BoxFuture, ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
+    OperationArgument, OperationError, RequestResult, StoreClient, StoreRequest,
 };
 
-use super::super::http::{Connection, HttpError, Response};
-use super::refusal::refusal;
+use super::super::http::{HttpConnection, HttpError, HttpResponse};
+use super::refusal::describe_error;
 
 /// A client bound to one etcd member. It never retries and never contacts another member.
 pub(super) struct EtcdClient {
     pub(super) node: String,
     pub(super) address: SocketAddr,
     pub(super) serializable: bool,
-    pub(super) connection: Option<Connection>,
+    pub(super) connection: Option<HttpConnection>,
 }
 
 impl EtcdClient {
@@ -29,12 +29,12 @@ impl EtcdClient {
     pub(super) async fn connect(
         &mut self,
         deadline: Duration,
-    ) -> Result<&mut Connection, ErrorNote> {
-        let connection = match self.connection.take().filter(Connection::is_usable) {
+    ) -> Result<&mut HttpConnection, OperationError> {
+        let connection = match self.connection.take().filter(HttpConnection::is_usable) {
             Some(connection) => connection,
-            None => Connection::open(self.address, deadline)
+            None => HttpConnection::open(self.address, deadline)
                 .await
-                .map_err(|error| ErrorNote::new("unreachable", error.to_string()))?,
+                .map_err(|error| OperationError::new("unreachable", error.to_string()))?,
         };
         Ok(self.connection.insert(connection))
     }
@@ -43,19 +43,21 @@ impl EtcdClient {
 impl StoreClient for EtcdClient {
     fn prepare<'a>(
         &'a mut self,
-        asked: &'a Request,
-        _stamp: Stamp,
+        request: &'a StoreRequest,
+        _stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
-            let operation = match asked {
-                Request::Operation(operation) => operation,
-                Request::Transaction(it) => return self.prepare_transaction(it, deadline).await,
+            let operation = match request {
+                StoreRequest::Operation(operation) => operation,
+                StoreRequest::Transaction(it) => {
+                    return self.prepare_transaction(it, deadline).await;
+                }
             };
             let serializable = self.serializable;
             let connection = self.connect(deadline).await?;
-            let (path, json) = request(operation, serializable).ok_or_else(|| {
-                ErrorNote::new(
+            let (path, json) = encode_operation(operation, serializable).ok_or_else(|| {
+                OperationError::new(
                     "unsupported",
                     format!("the etcd client does not support the operation {:?}", operation.f),
                 )
@@ -65,19 +67,23 @@ impl StoreClient for EtcdClient {
         })
     }
 
-    fn perform<'a>(&'a mut self, asked: &'a Request, deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
-            let operation = match asked {
-                Request::Operation(operation) => operation,
-                Request::Transaction(transaction) => return self.transact(transaction).await,
+            let operation = match request {
+                StoreRequest::Operation(operation) => operation,
+                StoreRequest::Transaction(transaction) => return self.transact(transaction).await,
             };
             let Some(connection) = &mut self.connection else {
-                let note = ErrorNote::new("unreachable", "not connected");
-                return (Outcome::Failed(note), Vec::new());
+                let note = OperationError::new("unreachable", "not connected");
+                return (ClientOutcome::Failed(note), Vec::new());
             };
             let reply = tokio::time::timeout(deadline, connection.exchange()).await;
-            let late = || Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into());
-            (conclude(operation, reply.unwrap_or_else(|_| late())), Vec::new())
+            let timed_out = || Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into());
+            (to_outcome(operation, reply.unwrap_or_else(|_| timed_out())), Vec::new())
         })
     }
 
@@ -91,18 +97,21 @@ impl StoreClient for EtcdClient {
 }
 
 /// Returns the path and JSON body for `operation`; `None` if no single request implements it.
-pub(super) fn request(operation: &Operation, serializable: bool) -> Option<(&'static str, String)> {
+pub(super) fn encode_operation(
+    operation: &ClientOperation,
+    serializable: bool,
+) -> Option<(&'static str, String)> {
     let key = BASE64_STANDARD.encode(&*operation.key);
     let encoded = |value: i64| BASE64_STANDARD.encode(value.to_string());
     Some(match (operation.f, operation.argument) {
-        (Function::Write, Argument::Value(value)) => {
+        (ClientFunction::Write, OperationArgument::Value(value)) => {
             ("/v3/kv/put", format!(r#"{{"key":"{key}","value":"{}"}}"#, encoded(value)))
         }
-        (Function::Read, _) if serializable => {
+        (ClientFunction::Read, _) if serializable => {
             ("/v3/kv/range", format!(r#"{{"key":"{key}","serializable":true}}"#))
         }
-        (Function::Read, _) => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
-        (Function::Cas, Argument::Pair(expected, new)) => {
+        (ClientFunction::Read, _) => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
+        (ClientFunction::Cas, OperationArgument::Pair(expected, new)) => {
             // Test for an absent key by its create revision: a value comparison would compare with
             // the empty string.
             let compare = match expected {
@@ -120,104 +129,116 @@ pub(super) fn request(operation: &Operation, serializable: bool) -> Option<(&'st
 }
 
 /// Maps an HTTP response or transport error to the operation's outcome.
-pub(super) fn conclude(operation: &Operation, reply: Result<Response, HttpError>) -> Outcome {
+pub(super) fn to_outcome(
+    operation: &ClientOperation,
+    reply: Result<HttpResponse, HttpError>,
+) -> ClientOutcome {
     let (never_happened, note) = match reply {
-        Ok(response) if response.status == 200 => match answer(operation, &response.body) {
-            Some(Answer::Done(seen)) => return Outcome::Ok(seen),
-            Some(Answer::Found(seen)) => return Outcome::Failed(ErrorNote::mismatch(seen)),
-            None => {
-                (false, ErrorNote::new("malformed-reply", String::from_utf8_lossy(&response.body)))
+        Ok(response) if response.status == 200 => match parse_result(operation, &response.body) {
+            Some(KvResult::Done(seen)) => return ClientOutcome::Ok(seen),
+            Some(KvResult::Mismatch(seen)) => {
+                return ClientOutcome::Failed(OperationError::mismatch(seen));
             }
+            None => (
+                false,
+                OperationError::new("malformed-reply", String::from_utf8_lossy(&response.body)),
+            ),
         },
-        other => failure(other),
+        other => classify_failure(other),
     };
-    if never_happened || operation.f.changes_nothing() {
-        Outcome::Failed(note)
+    if never_happened || operation.f.is_read_only() {
+        ClientOutcome::Failed(note)
     } else {
-        Outcome::Unknown(note)
+        ClientOutcome::Unknown(note)
     }
 }
 
 /// Returns whether a failed request definitely had no effect, and a description of the error.
-pub(super) fn failure(reply: Result<Response, HttpError>) -> (bool, ErrorNote) {
+pub(super) fn classify_failure(reply: Result<HttpResponse, HttpError>) -> (bool, OperationError) {
     match reply {
-        Ok(response) => refusal(&response),
+        Ok(response) => describe_error(&response),
         Err(HttpError::Io(error)) if error.kind() == std::io::ErrorKind::TimedOut => {
-            (false, ErrorNote::new("timeout", "timed out waiting for a response"))
+            (false, OperationError::new("timeout", "timed out waiting for a response"))
         }
-        Err(HttpError::Io(error)) => (false, ErrorNote::new("connection-lost", error.to_string())),
-        Err(error) => (false, ErrorNote::new("malformed-reply", error.to_string())),
+        Err(HttpError::Io(error)) => {
+            (false, OperationError::new("connection-lost", error.to_string()))
+        }
+        Err(error) => (false, OperationError::new("malformed-reply", error.to_string())),
     }
 }
 
 /// The result of an operation, decoded from an HTTP 200 response.
-enum Answer {
+enum KvResult {
     /// The operation succeeded, with the value that it read, if any.
-    Done(Seen),
+    Done(ObservedValue),
     /// A compare-and-set failed because the key held this value.
-    Found(Seen),
+    Mismatch(ObservedValue),
 }
 
 /// The fields that the client needs from a put, range or txn response.
 #[derive(Deserialize)]
-struct Reply {
+struct KvResponse {
     /// Required, so that JSON that is not an etcd response fails to parse.
     #[serde(rename = "header")]
     _header: IgnoredAny,
     #[serde(default)]
-    kvs: Vec<Pair>,
+    kvs: Vec<Base64KeyValue>,
     /// For a txn: whether the comparison succeeded. etcd omits the field when false.
     #[serde(default)]
     succeeded: bool,
     /// For a txn: the response to each of its requests.
     #[serde(default)]
-    responses: Vec<Part>,
+    responses: Vec<ResponseOp>,
 }
 
 /// The response to one request inside a txn.
 #[derive(Deserialize)]
-struct Part {
-    response_range: Option<Range>,
+struct ResponseOp {
+    response_range: Option<TxnRangeResponse>,
 }
 
 /// The response to a range request inside a txn.
 #[derive(Deserialize)]
-struct Range {
+struct TxnRangeResponse {
     #[serde(default)]
-    kvs: Vec<Pair>,
+    kvs: Vec<Base64KeyValue>,
 }
 
 /// A key and its value, both in Base64. etcd omits empty fields.
 #[derive(Deserialize)]
-struct Pair {
+struct Base64KeyValue {
     #[serde(default)]
     key: String,
     #[serde(default)]
     value: String,
 }
 
-fn answer(operation: &Operation, body: &[u8]) -> Option<Answer> {
-    let reply: Reply = serde_json::from_slice(body).ok()?;
+fn parse_result(operation: &ClientOperation, body: &[u8]) -> Option<KvResult> {
+    let reply: KvResponse = serde_json::from_slice(body).ok()?;
     match operation.f {
-        Function::Cas if reply.succeeded => Some(Answer::Done(Seen::Nothing)),
-        Function::Cas => {
+        ClientFunction::Cas if reply.succeeded => Some(KvResult::Done(ObservedValue::Nothing)),
+        ClientFunction::Cas => {
             let range = reply.responses.iter().find_map(|part| part.response_range.as_ref())?;
-            Some(Answer::Found(seen(operation, &range.kvs)?))
+            Some(KvResult::Mismatch(decode_value(operation, &range.kvs)?))
         }
-        _ if operation.f.changes_nothing() => Some(Answer::Done(seen(operation, &reply.kvs)?)),
-        _ => Some(Answer::Done(Seen::Nothing)),
+        _ if operation.f.is_read_only() => {
+            Some(KvResult::Done(decode_value(operation, &reply.kvs)?))
+        }
+        _ => Some(KvResult::Done(ObservedValue::Nothing)),
     }
 }
 
 /// Decodes the value of the operation's key from a range response.
-fn seen(operation: &Operation, pairs: &[Pair]) -> Option<Seen> {
+fn decode_value(operation: &ClientOperation, pairs: &[Base64KeyValue]) -> Option<ObservedValue> {
     let value = match pairs {
-        [] => return Some(Seen::Nothing),
-        [Pair { key, value }] if BASE64_STANDARD.decode(key).ok()? == operation.key.as_bytes() => {
+        [] => return Some(ObservedValue::Nothing),
+        [Base64KeyValue { key, value }]
+            if BASE64_STANDARD.decode(key).ok()? == operation.key.as_bytes() =>
+        {
             BASE64_STANDARD.decode(value).ok()?
         }
         // Well-formed but wrong data must reach the checker, not be counted as an error.
-        _ => return Some(Seen::from_text(Some("(values of other keys)"))),
+        _ => return Some(ObservedValue::from_text(Some("(values of other keys)"))),
     };
-    Some(Seen::from_text(Some(&String::from_utf8_lossy(&value))))
+    Some(ObservedValue::from_text(Some(&String::from_utf8_lossy(&value))))
 }

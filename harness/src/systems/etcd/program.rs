@@ -7,21 +7,21 @@ use anyhow::{Context, Result, anyhow, bail};
 use squall_checker::sorting;
 
 use super::super::find_program;
-use super::super::program::ask_version;
+use super::super::program::query_version;
 
 const MISSING: &str = "`etcd` was not found; install it with `apt-get install etcd-server`";
 
 /// Returns the path and version of the installed etcd binary.
-pub(super) fn find() -> Result<(PathBuf, String)> {
+pub(super) fn find_etcd() -> Result<(PathBuf, String)> {
     let program = find_program("etcd").ok_or_else(|| anyhow!(MISSING))?;
-    let version = ask_version(&program, &environment()).and_then(|said| version_in(&said));
+    let version = query_version(&program, &environment()).and_then(|output| parse_version(&output));
     let version = version.with_context(|| format!("cannot use {}", program.display()))?;
     Ok((program, version))
 }
 
 /// Extracts the version, such as `3.4.23`, from output that starts with `etcd Version: 3.4.23`.
-pub(super) fn version_in(said: &str) -> Result<String> {
-    let first = said.lines().next().unwrap_or_default();
+pub(super) fn parse_version(output: &str) -> Result<String> {
+    let first = output.lines().next().unwrap_or_default();
     let version = first.strip_prefix("etcd Version: ").unwrap_or_default().trim();
     let mut numbers = version.split('.').map(str::parse::<u32>);
     let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
@@ -41,7 +41,7 @@ pub(super) fn version_in(said: &str) -> Result<String> {
 /// Checks that etcd supports this rolling upgrade, and returns whether it can be rolled back.
 /// Adjacent minor versions can run side by side, but leaving a minor version needs a separate
 /// procedure (<https://etcd.io/docs/v3.6/downgrades/>).
-pub(super) fn upgrades(from: &str, to: &str) -> Result<bool, String> {
+pub(super) fn check_upgrade(from: &str, to: &str) -> Result<bool, String> {
     let numbers = |version: &str| {
         let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
         Some((numbers.next()?, numbers.next()?))
@@ -68,5 +68,5 @@ pub(in crate::systems) fn environment() -> BTreeMap<String, String> {
         "powerpc64" => "ppc64le",
         other => other,
     };
-    sorting::map([("ETCD_UNSUPPORTED_ARCH".into(), go.into())])
+    sorting::collect_map([("ETCD_UNSUPPORTED_ARCH".into(), go.into())])
 }

@@ -4,28 +4,28 @@
 use std::borrow::Cow;
 
 use serde::Deserialize;
-use squall_workloads::ErrorNote;
+use squall_workloads::OperationError;
 
-use super::super::http::Response;
+use super::super::http::HttpResponse;
 
 /// The body of a gateway error response: a gRPC status code and etcd's message.
 #[derive(Deserialize)]
-struct Refusal {
+struct GatewayError {
     code: u32,
     #[serde(default)]
     message: String,
 }
 
 /// Returns whether the rejected request definitely had no effect, and a description of the error.
-pub(super) fn refusal(response: &Response) -> (bool, ErrorNote) {
-    match read(response) {
+pub(super) fn describe_error(response: &HttpResponse) -> (bool, OperationError) {
+    match parse_error(response) {
         Some(refusal) => (
-            refusal.meaning() != Refused::Perhaps,
-            ErrorNote::new(name_of(refusal.code), refusal.message),
+            refusal.classify() != EtcdErrorClass::Indeterminate,
+            OperationError::new(grpc_code_name(refusal.code), refusal.message),
         ),
         None => (
             false,
-            ErrorNote::new(
+            OperationError::new(
                 format!("http-{}", response.status),
                 String::from_utf8_lossy(&response.body),
             ),
@@ -35,31 +35,31 @@ pub(super) fn refusal(response: &Response) -> (bool, ErrorNote) {
 
 /// The meaning of an etcd error for the request that caused it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum EtcdErrorClass {
     /// The request had no effect, and a retry may succeed.
-    ForNow,
+    Temporary,
     /// The request had no effect, and a retry would fail too.
-    ForGood,
+    Permanent,
     /// The request may have taken effect, or may still do so.
-    Perhaps,
+    Indeterminate,
 }
 
 /// Classifies an error response; a body that cannot be parsed is indeterminate.
-pub(super) fn refused(response: &Response) -> Refused {
-    read(response).map_or(Refused::Perhaps, |refusal| refusal.meaning())
+pub(super) fn classify_error(response: &HttpResponse) -> EtcdErrorClass {
+    parse_error(response).map_or(EtcdErrorClass::Indeterminate, |refusal| refusal.classify())
 }
 
-fn read(response: &Response) -> Option<Refusal> {
+fn parse_error(response: &HttpResponse) -> Option<GatewayError> {
     serde_json::from_slice(&response.body).ok()
 }
 
 /// Prefix of etcd's own error messages; all others come from gRPC or the gateway.
-const OWN_WORDS: &str = "etcdserver: ";
+const ETCD_ERROR_PREFIX: &str = "etcdserver: ";
 
 /// Errors that may clear on a retry. etcd raises them before proposing the request, or ignores the
 /// request when applying it (`api/v3rpc/interceptor.go`; `etcdserver/server.go`, `mayAddMember`,
 /// `mayRemoveMember`, `mayPromote`; `ValidateConfigurationChange`).
-const FOR_NOW: [&str; 13] = [
+const TEMPORARY_ERRORS: [&str; 13] = [
     "bad leader transferee",
     "can only promote a learner member",
     "can only promote a learner member which is in sync with leader",
@@ -76,7 +76,7 @@ const FOR_NOW: [&str; 13] = [
 ];
 
 /// Errors for requests that etcd always rejects.
-const FOR_GOOD: [&str; 9] = [
+const PERMANENT_ERRORS: [&str; 9] = [
     "duplicate key given in txn request",
     "given member URLs are invalid",
     "invalid auth token",
@@ -88,24 +88,24 @@ const FOR_GOOD: [&str; 9] = [
     "value is provided",
 ];
 
-impl Refusal {
+impl GatewayError {
     /// Classifies by etcd's message in preference to the code: 3.6 changed some codes, and every
     /// release sends some errors as `UNKNOWN` (`api/v3rpc/util.go`, `togRPCError`).
     ///
     /// Unlisted messages may follow the proposal: all timeouts, `leader changed`, `server stopped`.
     /// `mvcc: database space exceeded` is raised before the proposal, but also by
     /// `quotaApplierV3.Put`, which writes first and fails afterwards.
-    fn meaning(&self) -> Refused {
-        match self.message.strip_prefix(OWN_WORDS) {
-            Some(words) if FOR_NOW.contains(&words) => Refused::ForNow,
-            Some(words) if FOR_GOOD.contains(&words) => Refused::ForGood,
-            Some(_) => Refused::Perhaps,
-            None => match name_of(self.code).as_ref() {
+    fn classify(&self) -> EtcdErrorClass {
+        match self.message.strip_prefix(ETCD_ERROR_PREFIX) {
+            Some(message) if TEMPORARY_ERRORS.contains(&message) => EtcdErrorClass::Temporary,
+            Some(message) if PERMANENT_ERRORS.contains(&message) => EtcdErrorClass::Permanent,
+            Some(_) => EtcdErrorClass::Indeterminate,
+            None => match grpc_code_name(self.code).as_ref() {
                 "invalid-argument" | "permission-denied" | "unauthenticated" | "unimplemented" => {
-                    Refused::ForGood
+                    EtcdErrorClass::Permanent
                 }
                 // This includes `context deadline exceeded`, which the proposal itself can return.
-                _ => Refused::Perhaps,
+                _ => EtcdErrorClass::Indeterminate,
             },
         }
     }
@@ -113,7 +113,7 @@ impl Refusal {
 
 /// Returns the name of a gRPC status code (grpc/grpc, `doc/statuscodes.md`). `UNKNOWN` becomes
 /// `unknown-error`, so that it is not confused with an unknown outcome.
-fn name_of(code: u32) -> Cow<'static, str> {
+fn grpc_code_name(code: u32) -> Cow<'static, str> {
     const NAMES: [&str; 17] = [
         "ok",
         "cancelled",
@@ -143,75 +143,87 @@ mod tests {
 
     /// Error responses by release. Those of 3.4.23 and 3.5.1 were recorded; those of 3.6 are
     /// derived from its error table (`api/v3rpc/rpctypes/error.go`) and its gateway.
-    const REPLIES: &[(Refused, u16, &str)] = &[
+    const REPLIES: &[(EtcdErrorClass, u16, &str)] = &[
         // 3.4
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             503,
             r#"{"error":"etcdserver: rpc not supported for learner","message":"etcdserver: rpc not supported for learner","code":14}"#,
         ),
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             500,
             r#"{"error":"etcdserver: re-configuration failed due to not enough started members","message":"etcdserver: re-configuration failed due to not enough started members","code":2}"#,
         ),
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             412,
             r#"{"error":"etcdserver: too many learner members in cluster","message":"etcdserver: too many learner members in cluster","code":9}"#,
         ),
         (
-            Refused::Perhaps,
+            EtcdErrorClass::Indeterminate,
             503,
             r#"{"error":"etcdserver: request timed out","message":"etcdserver: request timed out","code":14}"#,
         ),
         (
-            Refused::ForGood,
+            EtcdErrorClass::Permanent,
             400,
             r#"{"error":"unexpected EOF","message":"unexpected EOF","code":3}"#,
         ),
         // 3.5
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             503,
             r#"{"error":"etcdserver: rpc not supported for learner","code":14,"message":"etcdserver: rpc not supported for learner"}"#,
         ),
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             503,
             r#"{"error":"etcdserver: unhealthy cluster","code":14,"message":"etcdserver: unhealthy cluster"}"#,
         ),
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             404,
             r#"{"error":"etcdserver: member not found","code":5,"message":"etcdserver: member not found"}"#,
         ),
         // 3.6 and 3.7
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
             400,
             r#"{"code":9,"message":"etcdserver: rpc not supported for learner","details":[]}"#,
         ),
-        (Refused::ForNow, 400, r#"{"code":9,"message":"etcdserver: not capable","details":[]}"#),
         (
-            Refused::ForNow,
+            EtcdErrorClass::Temporary,
+            400,
+            r#"{"code":9,"message":"etcdserver: not capable","details":[]}"#,
+        ),
+        (
+            EtcdErrorClass::Temporary,
             500,
             r#"{"code":2,"message":"etcdserver: too many requests","details":[]}"#,
         ),
         (
-            Refused::Perhaps,
+            EtcdErrorClass::Indeterminate,
             503,
             r#"{"code":14,"message":"etcdserver: leader changed","details":[]}"#,
         ),
-        (Refused::Perhaps, 504, r#"{"code":4,"message":"context deadline exceeded","details":[]}"#),
+        (
+            EtcdErrorClass::Indeterminate,
+            504,
+            r#"{"code":4,"message":"context deadline exceeded","details":[]}"#,
+        ),
     ];
 
     #[test]
-    fn the_words_of_a_refusal_decide_whatever_code_a_release_gives_it() {
+    fn errors_are_classified_by_message_whatever_their_code() {
         for (expected, status, body) in REPLIES {
-            let response = Response::of(*status, *body);
-            assert_eq!(refused(&response), *expected, "{body}");
-            assert_eq!(refusal(&response).0, *expected != Refused::Perhaps, "{body}");
+            let response = HttpResponse::new(*status, *body);
+            assert_eq!(classify_error(&response), *expected, "{body}");
+            assert_eq!(
+                describe_error(&response).0,
+                *expected != EtcdErrorClass::Indeterminate,
+                "{body}"
+            );
         }
     }
 }

@@ -9,21 +9,24 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use squall_workloads::{Argument, ErrorNote, Function, Operation, Outcome, Seen, Stamp};
+use squall_workloads::{
+    ClientFunction, ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue,
+    OperationArgument, OperationError,
+};
 
-use super::super::Entry;
-use super::client::{conclude, request};
-use super::http::{HttpError, Response};
-use super::program::version_in;
-use super::status::standing_in;
+use super::super::JoinRecord;
+use super::client::{encode_operation, to_outcome};
+use super::http::{HttpError, HttpResponse};
+use super::program::parse_version;
+use super::status::parse_status;
 use super::*;
 
-fn etcd(settings: Settings) -> Etcd {
+fn etcd_system(settings: EtcdSettings) -> Etcd {
     Etcd { settings, program: "/usr/bin/etcd".into(), version: "3.4.23".into(), heartbeat_ms: 100 }
 }
 
-fn linearizable() -> Settings {
-    Settings { nodes: 3, serializable: false }
+fn linearizable_settings() -> EtcdSettings {
+    EtcdSettings { nodes: 3, serializable: false }
 }
 
 fn member(id: &str, address: [u8; 4]) -> Member {
@@ -31,26 +34,27 @@ fn member(id: &str, address: [u8; 4]) -> Member {
 }
 
 #[test]
-fn the_last_change_of_members_waits_until_all_else_is_calm() {
-    let etcd = etcd(linearizable());
+fn the_last_membership_change_waits_for_other_faults_to_end() {
+    let etcd = etcd_system(linearizable_settings());
     let end = tokio::time::Instant::now();
     let (before, after) = (end - Duration::from_secs(3), end + Duration::from_secs(3));
     let waits = |moved| etcd.last_change_deadline(end, moved).map(|deadline| deadline - end);
-    assert_eq!(waits(None), Some(members::CHANGE_BOUND));
-    assert_eq!(waits(Some(before)), Some(members::CHANGE_BOUND));
-    assert_eq!(waits(Some(after)), Some(members::CHANGE_BOUND + Duration::from_secs(3)));
+    assert_eq!(waits(None), Some(members::CHANGE_TIMEOUT));
+    assert_eq!(waits(Some(before)), Some(members::CHANGE_TIMEOUT));
+    assert_eq!(waits(Some(after)), Some(members::CHANGE_TIMEOUT + Duration::from_secs(3)));
 }
 
 #[test]
-fn a_leader_far_away_is_missed_later() {
+fn heartbeat_and_election_timeout_grow_with_the_latency() {
     let members = [member("n1", [10, 0, 0, 1])];
     let files =
         NodeFiles { data: "/run/n1/data".into(), trace: "/run/n1/trace".into(), gate: None };
     let timing = |latency_ms: u64| {
-        let etcd = etcd(linearizable()).across(latency_ms);
+        let etcd = etcd_system(linearizable_settings()).with_latency(latency_ms);
         let args = etcd.command(&members[0], Peers::from(&members[..]), &files).args;
-        let of = |flag: &str| args.iter().find_map(|arg| arg.strip_prefix(flag)?.parse().ok());
-        (of("--heartbeat-interval="), of("--election-timeout="))
+        let flag_value =
+            |flag: &str| args.iter().find_map(|arg| arg.strip_prefix(flag)?.parse().ok());
+        (flag_value("--heartbeat-interval="), flag_value("--election-timeout="))
     };
     assert_eq!(timing(50), (Some(100), Some(1_000)), "its defaults have room for that");
     assert_eq!(timing(100), (Some(200), Some(2_000)));
@@ -61,7 +65,11 @@ fn starts_a_member_with_flags_that_every_release_knows() {
     let members = [member("n1", [10, 0, 0, 1]), member("n2", [10, 0, 0, 2])];
     let files =
         NodeFiles { data: "/run/n1/data".into(), trace: "/run/n1/trace".into(), gate: None };
-    let command = etcd(linearizable()).command(&members[0], Peers::from(&members[..]), &files);
+    let command = etcd_system(linearizable_settings()).command(
+        &members[0],
+        Peers::from(&members[..]),
+        &files,
+    );
     let expected = "/usr/bin/etcd --name=n1 --data-dir=/run/n1/data --listen-peer-urls=http://10.0.0.1:2380 \
          --initial-advertise-peer-urls=http://10.0.0.1:2380 --listen-client-urls=http://10.0.0.1:2379 \
          --advertise-client-urls=http://10.0.0.1:2379 --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380 \
@@ -74,13 +82,13 @@ fn starts_a_member_with_flags_that_every_release_knows() {
 }
 
 #[test]
-fn who_enters_a_cluster_that_serves_gets_an_empty_folder_and_the_members_of_the_day() {
+fn a_joining_node_gets_an_empty_directory_and_the_current_members() {
     let members = [member("n1", [10, 0, 0, 1]), member("n4", [10, 0, 0, 4])];
     let files =
         NodeFiles { data: "/run/n4/data".into(), trace: "/run/n4/trace".into(), gate: None };
-    let entry = Entry { life: 2, members: members.to_vec() };
+    let entry = JoinRecord { life: 2, members: members.to_vec() };
     let peers = Peers { founders: &members[..1], spares: &members[1..], entry: Some(&entry) };
-    let line = etcd(linearizable()).command(&members[1], peers, &files).line();
+    let line = etcd_system(linearizable_settings()).command(&members[1], peers, &files).line();
     for flag in [
         "--data-dir=/run/n4/data/life-2",
         "--initial-cluster=n1=http://10.0.0.1:2380,n4=http://10.0.0.4:2380",
@@ -91,23 +99,23 @@ fn who_enters_a_cluster_that_serves_gets_an_empty_folder_and_the_members_of_the_
 }
 
 #[test]
-fn says_in_one_phrase_which_etcd_is_read_how() {
-    assert_eq!(etcd(linearizable()).describe(), "etcd 3.4.23, linearizable reads");
+fn describes_its_version_and_read_mode() {
+    assert_eq!(etcd_system(linearizable_settings()).describe(), "etcd 3.4.23, linearizable reads");
     assert_eq!(
-        etcd(Settings { serializable: true, ..linearizable() }).describe(),
+        etcd_system(EtcdSettings { serializable: true, ..linearizable_settings() }).describe(),
         "etcd 3.4.23, serializable reads"
     );
 }
 
 #[test]
-fn refuses_settings_nobody_can_mean() {
-    assert_eq!(linearizable().validate(), Ok(()));
+fn rejects_invalid_settings() {
+    assert_eq!(linearizable_settings().validate(), Ok(()));
     assert_eq!(
-        Settings { nodes: 0, ..linearizable() }.validate(),
+        EtcdSettings { nodes: 0, ..linearizable_settings() }.validate(),
         Err("--nodes 0: the number of nodes must be between 1 and 100".into())
     );
     assert!(
-        serde_json::from_value::<Settings>(
+        serde_json::from_value::<EtcdSettings>(
             json!({"nodes": 3, "serializable": false, "serialisable": true})
         )
         .is_err()
@@ -115,35 +123,35 @@ fn refuses_settings_nobody_can_mean() {
 }
 
 #[test]
-fn takes_only_an_etcd_with_the_gateway_we_speak() {
-    let said = |text: &str| version_in(text).map_err(|error| error.to_string());
+fn accepts_only_etcd_3_4_or_newer() {
+    let parse = |text: &str| parse_version(text).map_err(|error| error.to_string());
     assert_eq!(
-        said("etcd Version: 3.4.23\nGit SHA: Not provided\nGo Version: go1.19.8\n"),
+        parse("etcd Version: 3.4.23\nGit SHA: Not provided\nGo Version: go1.19.8\n"),
         Ok("3.4.23".into())
     );
-    assert_eq!(said("etcd Version: 3.6.0-rc.1\u{1b}[0m\r\n"), Ok("3.6.0-rc.1[0m".into()));
+    assert_eq!(parse("etcd Version: 3.6.0-rc.1\u{1b}[0m\r\n"), Ok("3.6.0-rc.1[0m".into()));
     assert_eq!(
-        said("etcd Version: 3.3.25\n"),
+        parse("etcd Version: 3.3.25\n"),
         Err("found etcd 3.3, but Squall needs 3.4 or newer".into())
     );
     for other in ["", "\n", "redis 7.0.15", "etcd Version: ", "etcd Version: three.four"] {
         assert!(
-            said(other).is_err_and(|error| error.starts_with("cannot find an etcd version in")),
+            parse(other).is_err_and(|error| error.starts_with("cannot find an etcd version in")),
             "{other:?}"
         );
     }
 }
 
 #[test]
-fn asks_in_base64_and_json() {
-    let read = Operation::read("k3");
-    assert_eq!(request(&read, false), Some(("/v3/kv/range", r#"{"key":"azM="}"#.into())));
+fn encodes_requests_as_json_with_base64() {
+    let read = ClientOperation::read("k3");
+    assert_eq!(encode_operation(&read, false), Some(("/v3/kv/range", r#"{"key":"azM="}"#.into())));
     assert_eq!(
-        request(&read, true),
+        encode_operation(&read, true),
         Some(("/v3/kv/range", r#"{"key":"azM=","serializable":true}"#.into()))
     );
     for serializable in [false, true] {
-        let write = request(&Operation::write("k3", -17), serializable);
+        let write = encode_operation(&ClientOperation::write("k3", -17), serializable);
         assert_eq!(write, Some(("/v3/kv/put", r#"{"key":"azM=","value":"LTE3"}"#.into())));
     }
 }
@@ -152,34 +160,40 @@ fn asks_in_base64_and_json() {
 fn reads_what_a_key_holds() {
     let header = r#""header":{"cluster_id":"5111859115292664513","member_id":"5414261587599942591","revision":"2","raft_term":"2"}"#;
     let read = |rest: &str| {
-        conclude(&Operation::read("k3"), Ok(Response::of(200, format!("{{{header}{rest}}}"))))
+        to_outcome(
+            &ClientOperation::read("k3"),
+            Ok(HttpResponse::new(200, format!("{{{header}{rest}}}"))),
+        )
     };
-    assert_eq!(read(""), Outcome::Ok(Seen::Nothing));
+    assert_eq!(read(""), ClientOutcome::Ok(ObservedValue::Nothing));
     let held = |value: &str| {
         format!(
             r#","kvs":[{{"key":"azM=","create_revision":"2","version":"1"{value}}}],"count":"1""#
         )
     };
-    assert_eq!(read(&held(r#","value":"LTE3""#)), Outcome::Ok(Seen::Number(-17)));
-    assert_eq!(read(&held("")), Outcome::Ok(Seen::Foreign(String::new())));
+    assert_eq!(read(&held(r#","value":"LTE3""#)), ClientOutcome::Ok(ObservedValue::Number(-17)));
+    assert_eq!(read(&held("")), ClientOutcome::Ok(ObservedValue::Foreign(String::new())));
     assert_eq!(
         read(&held(r#","value":"/////w==""#)),
-        Outcome::Ok(Seen::Foreign("\u{fffd}".repeat(4)))
+        ClientOutcome::Ok(ObservedValue::Foreign("\u{fffd}".repeat(4)))
     );
     assert_eq!(
         read(r#","kvs":[{"key":"azQ=","value":"LTE3"}]"#),
-        Outcome::Ok(Seen::Foreign("(values of other keys)".into()))
+        ClientOutcome::Ok(ObservedValue::Foreign("(values of other keys)".into()))
     );
     assert_eq!(
-        conclude(&Operation::write("k3", 1), Ok(Response::of(200, format!("{{{header}}}")))),
-        Outcome::Ok(Seen::Nothing)
+        to_outcome(
+            &ClientOperation::write("k3", 1),
+            Ok(HttpResponse::new(200, format!("{{{header}}}")))
+        ),
+        ClientOutcome::Ok(ObservedValue::Nothing)
     );
 }
 
 /// A read that errors always counts as failed. A write does only if etcd rejects it before
 /// proposing it.
 #[test]
-fn tells_what_never_happened_from_what_may_have() {
+fn distinguishes_definite_failures_from_indeterminate_ones() {
     let refused = |code: u32, message: &str| {
         format!(r#"{{"error":"{message}","message":"{message}","code":{code}}}"#)
     };
@@ -223,10 +237,12 @@ fn tells_what_never_happened_from_what_may_have() {
         ("unknown malformed-reply", 200, r#"{"header":{},"kvs":7}"#.into()),
     ];
     for (expected, status, body) in replies {
-        let said = |operation| outcome_of(conclude(&operation, Ok(Response::of(status, &body))));
-        assert_eq!(said(Operation::write("k", 1)), expected, "{body:.100}");
+        let classify = |operation| {
+            describe_outcome(to_outcome(&operation, Ok(HttpResponse::new(status, &body))))
+        };
+        assert_eq!(classify(ClientOperation::write("k", 1)), expected, "{body:.100}");
         assert_eq!(
-            said(Operation::read("k")).split_once(' '),
+            classify(ClientOperation::read("k")).split_once(' '),
             Some(("failed", expected.split_once(' ').expect("two words").1))
         );
     }
@@ -237,32 +253,36 @@ fn tells_what_never_happened_from_what_may_have() {
         ("connection-lost", std::io::ErrorKind::UnexpectedEof),
     ];
     for (kind, error) in errors {
-        let said =
-            |operation| outcome_of(conclude(&operation, Err(std::io::Error::from(error).into())));
-        assert_eq!(said(Operation::write("k", 1)), format!("unknown {kind}"));
-        assert_eq!(said(Operation::read("k")), format!("failed {kind}"));
+        let classify = |operation| {
+            describe_outcome(to_outcome(&operation, Err(std::io::Error::from(error).into())))
+        };
+        assert_eq!(classify(ClientOperation::write("k", 1)), format!("unknown {kind}"));
+        assert_eq!(classify(ClientOperation::read("k")), format!("failed {kind}"));
     }
-    let malformed = conclude(&Operation::write("k", 1), Err(HttpError::TooLong("body")));
-    assert_eq!(outcome_of(malformed), "unknown malformed-reply");
+    let malformed = to_outcome(&ClientOperation::write("k", 1), Err(HttpError::TooLong("body")));
+    assert_eq!(describe_outcome(malformed), "unknown malformed-reply");
 }
 
 #[test]
-fn does_not_take_half_a_value_for_a_value() {
+fn rejects_a_value_with_invalid_base64() {
     let body = r#"{"header":{},"kvs":[{"key":"azM=","value":"LTE*"}]}"#;
     assert_eq!(
-        outcome_of(conclude(&Operation::read("k3"), Ok(Response::of(200, body)))),
+        describe_outcome(to_outcome(
+            &ClientOperation::read("k3"),
+            Ok(HttpResponse::new(200, body))
+        )),
         "failed malformed-reply"
     );
 }
 
-fn outcome_of(outcome: Outcome) -> String {
+fn describe_outcome(outcome: ClientOutcome) -> String {
     match outcome {
-        Outcome::Ok(seen) => format!("{seen:?}"),
-        Outcome::Failed(ErrorNote { kind, seen: Some(seen), .. }) => {
+        ClientOutcome::Ok(seen) => format!("{seen:?}"),
+        ClientOutcome::Failed(OperationError { kind, seen: Some(seen), .. }) => {
             format!("failed {kind}, saw {seen:?}")
         }
-        Outcome::Failed(note) => format!("failed {}", note.kind),
-        Outcome::Unknown(note) => format!("unknown {}", note.kind),
+        ClientOutcome::Failed(note) => format!("failed {}", note.kind),
+        ClientOutcome::Unknown(note) => format!("unknown {}", note.kind),
     }
 }
 
@@ -273,22 +293,22 @@ fn is_ready_only_with_a_leader_and_a_majority() {
         "version": "3.4.23", "dbSize": "20480", "leader": "2537420772893698413", "raftIndex": "12", "raftTerm": "3",
         "raftAppliedIndex": "11", "dbSizeInUse": "16384",
     });
-    let healthy = || Ok(Response::of(200, r#"{"health":"true","reason":""}"#));
+    let healthy = || Ok(HttpResponse::new(200, r#"{"health":"true","reason":""}"#));
     let status =
-        |fields: &Value, health| node_status(&standing_in(fields).expect("a standing"), health);
+        |fields: &Value, health| node_status(&parse_status(fields).expect("a standing"), health);
     let ready = status(&fields, healthy());
     assert!(ready.ready);
     assert_eq!(ready.said, "member 5ab825aa4d88eece, leader 2336babfc606a96d, healthy");
-    let figures = [
+    let metrics = [
         ("db_size_bytes", 20480),
         ("raft_applied_index", 11),
         ("raft_index", 12),
         ("raft_term", 3),
         ("revision", 2),
     ];
-    assert_eq!(ready.figures, figures.map(|(name, value)| (name.to_owned(), value)).into());
+    assert_eq!(ready.figures, metrics.map(|(name, value)| (name.to_owned(), value)).into());
 
-    let cut_off = status(&fields, Ok(Response::of(503, r#"{"health":"false"}"#)));
+    let cut_off = status(&fields, Ok(HttpResponse::new(503, r#"{"health":"false"}"#)));
     assert!(!cut_off.ready);
     assert_eq!(
         cut_off.said,
@@ -297,25 +317,25 @@ fn is_ready_only_with_a_leader_and_a_majority() {
     assert!(!status(&fields, Err(HttpError::TooLong("head"))).ready);
 
     fields.as_object_mut().expect("an object").remove("leader");
-    let headless = status(&fields, healthy());
-    assert!(!headless.ready);
-    assert_eq!(headless.said, "member 5ab825aa4d88eece, no leader, healthy");
-    assert_eq!(standing_in(&json!({"header": {}})), None);
-    assert_eq!(standing_in(&json!([1])), None);
+    let leaderless = status(&fields, healthy());
+    assert!(!leaderless.ready);
+    assert_eq!(leaderless.said, "member 5ab825aa4d88eece, no leader, healthy");
+    assert_eq!(parse_status(&json!({"header": {}})), None);
+    assert_eq!(parse_status(&json!([1])), None);
 }
 
 /// An etcd process that is killed on drop.
-struct Node {
+struct EtcdProcess {
     child: Child,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
-impl Node {
-    fn start(etcd: &Etcd, member: &Member) -> Node {
-        let folder = tempfile::tempdir().expect("a temporary folder can be made");
+impl EtcdProcess {
+    fn start(etcd: &Etcd, member: &Member) -> EtcdProcess {
+        let dir = tempfile::tempdir().expect("a temporary folder can be made");
         let files = NodeFiles {
-            data: folder.path().join("data"),
-            trace: folder.path().join("trace"),
+            data: dir.path().join("data"),
+            trace: dir.path().join("trace"),
             gate: None,
         };
         let command = etcd.command(member, Peers::from(std::slice::from_ref(member)), &files);
@@ -327,20 +347,20 @@ impl Node {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        Node { child: process.spawn().expect("etcd can be started"), _folder: folder }
+        EtcdProcess { child: process.spawn().expect("etcd can be started"), _dir: dir }
     }
 
     /// Waits until all threads have stopped. SIGSTOP only takes effect when a thread is next
     /// scheduled, which can be late on a loaded machine.
     async fn wait_until_stopped(&self) {
-        let began = Instant::now();
+        let start = Instant::now();
         let tasks = format!("/proc/{}/task", self.child.id());
-        let runs = |task: std::fs::DirEntry| {
+        let is_running = |task: std::fs::DirEntry| {
             let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
             stat.rsplit(") ").next().is_some_and(|rest| !rest.starts_with('T'))
         };
-        while std::fs::read_dir(&tasks).expect("it has threads").flatten().any(runs) {
-            assert!(began.elapsed() < Duration::from_secs(10), "etcd is not stopped after 10 s");
+        while std::fs::read_dir(&tasks).expect("it has threads").flatten().any(is_running) {
+            assert!(start.elapsed() < Duration::from_secs(10), "etcd is not stopped after 10 s");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -351,7 +371,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for EtcdProcess {
     fn drop(&mut self) {
         // SIGKILL also works on a stopped process.
         let _ = self.child.kill();
@@ -361,13 +381,13 @@ impl Drop for Node {
 
 /// Polls until the member is ready, for up to 30 s, because elections are slow under load.
 async fn wait_until_ready(etcd: &Etcd, member: &Member) -> NodeStatus {
-    let began = Instant::now();
+    let start = Instant::now();
     loop {
         let status = etcd.status(member).await;
         match status {
             Ok(status) if status.ready => return status,
             last => assert!(
-                began.elapsed() < Duration::from_secs(30),
+                start.elapsed() < Duration::from_secs(30),
                 "etcd is not ready after 30 s: {last:?}"
             ),
         }
@@ -375,18 +395,22 @@ async fn wait_until_ready(etcd: &Etcd, member: &Member) -> NodeStatus {
     }
 }
 
-async fn ask(client: &mut dyn StoreClient, operation: Operation, deadline: Duration) -> String {
+async fn perform_operation(
+    client: &mut dyn StoreClient,
+    operation: ClientOperation,
+    deadline: Duration,
+) -> String {
     let request = operation.into();
-    match client.prepare(&request, Stamp(1), Duration::from_secs(5)).await {
-        Ok(()) => outcome_of(client.perform(&request, deadline).await.0),
+    match client.prepare(&request, IdempotencyKey(1), Duration::from_secs(5)).await {
+        Ok(()) => describe_outcome(client.perform(&request, deadline).await.0),
         Err(note) => format!("not sent: {}", note.kind),
     }
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_real_etcd_is_started_asked_paused_and_killed() {
-    let etcd = match Etcd::open(Settings { nodes: 1, serializable: false }) {
+async fn a_real_etcd_is_started_queried_paused_and_killed() {
+    let etcd = match Etcd::open(EtcdSettings { nodes: 1, serializable: false }) {
         Ok(etcd) => etcd,
         Err(reason) => {
             let not_packaged = std::env::var("SQUALL_NOT_PACKAGED").unwrap_or_default();
@@ -400,49 +424,66 @@ async fn a_real_etcd_is_started_asked_paused_and_killed() {
     let member = member("n1", [127, 77, high, low]);
     let long = Duration::from_secs(5);
     let mut client = etcd.client(&member, "c1");
-    assert_eq!(ask(&mut *client, Operation::read("k"), long).await, "not sent: unreachable");
+    assert_eq!(
+        perform_operation(&mut *client, ClientOperation::read("k"), long).await,
+        "not sent: unreachable"
+    );
 
-    let node = Node::start(&etcd, &member);
+    let node = EtcdProcess::start(&etcd, &member);
     let status = wait_until_ready(&etcd, &member).await;
     assert!(status.figures["db_size_bytes"] > 0, "{status:?}");
     assert_eq!(etcd.is_leader(&member).await.expect("it answers"), Some(true));
-    assert_eq!(ask(&mut *client, Operation::read("k"), long).await, "Nothing");
-    assert_eq!(ask(&mut *client, Operation::write("k", 7), long).await, "Nothing");
-    let cas = |expected, new| Operation::new(Function::Cas, "c", Argument::Pair(expected, new));
+    assert_eq!(perform_operation(&mut *client, ClientOperation::read("k"), long).await, "Nothing");
+    assert_eq!(
+        perform_operation(&mut *client, ClientOperation::write("k", 7), long).await,
+        "Nothing"
+    );
+    let cas = |expected, new| {
+        ClientOperation::new(ClientFunction::Cas, "c", OperationArgument::Pair(expected, new))
+    };
     for (operation, expected) in [
         (cas(Some(1), 2), "failed mismatch, saw Nothing"),
         (cas(None, 1), "Nothing"),
         (cas(None, 2), "failed mismatch, saw Number(1)"),
         (cas(Some(1), 3), "Nothing"),
-        (Operation::read("c"), "Number(3)"),
+        (ClientOperation::read("c"), "Number(3)"),
     ] {
-        assert_eq!(ask(&mut *client, operation.clone(), long).await, expected, "{operation}");
+        assert_eq!(
+            perform_operation(&mut *client, operation.clone(), long).await,
+            expected,
+            "{operation}"
+        );
     }
-    let careless = Etcd {
-        settings: Settings { nodes: 1, serializable: true },
+    let serializable = Etcd {
+        settings: EtcdSettings { nodes: 1, serializable: true },
         program: etcd.program.clone(),
         version: etcd.version.clone(),
         heartbeat_ms: 100,
     };
-    let mut careless = careless.client(&member, "c2");
-    for client in [&mut client, &mut careless] {
-        assert_eq!(ask(&mut **client, Operation::read("k"), long).await, "Number(7)");
+    let mut serializable = serializable.client(&member, "c2");
+    for client in [&mut client, &mut serializable] {
+        assert_eq!(
+            perform_operation(&mut **client, ClientOperation::read("k"), long).await,
+            "Number(7)"
+        );
     }
 
     node.signal(Signal::SIGSTOP);
     node.wait_until_stopped().await;
     assert_eq!(
-        ask(&mut *client, Operation::write("k", 8), Duration::from_millis(200)).await,
+        perform_operation(&mut *client, ClientOperation::write("k", 8), Duration::from_millis(200))
+            .await,
         "unknown timeout"
     );
     client.abandon();
     assert_eq!(
-        ask(&mut *client, Operation::read("k"), Duration::from_millis(200)).await,
+        perform_operation(&mut *client, ClientOperation::read("k"), Duration::from_millis(200))
+            .await,
         "failed timeout"
     );
     node.signal(Signal::SIGCONT);
     wait_until_ready(&etcd, &member).await;
-    let after = ask(&mut *client, Operation::read("k"), long).await;
+    let after = perform_operation(&mut *client, ClientOperation::read("k"), long).await;
     assert!(
         ["Number(7)", "Number(8)"].contains(&after.as_str()),
         "the write in doubt may have happened, and nothing else: {after}"
@@ -450,6 +491,9 @@ async fn a_real_etcd_is_started_asked_paused_and_killed() {
 
     // The connection is stale. The client must notice that before it sends the write.
     drop(node);
-    assert_eq!(ask(&mut *client, Operation::write("k", 9), long).await, "not sent: unreachable");
+    assert_eq!(
+        perform_operation(&mut *client, ClientOperation::write("k", 9), long).await,
+        "not sent: unreachable"
+    );
     assert!(etcd.status(&member).await.is_err());
 }

@@ -13,85 +13,93 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use squall_checker::sorting;
-use squall_workloads::{CONFLICT, Ended, ErrorNote, OVERDRAWN, Outcome, Seen, Transaction};
+use squall_workloads::{
+    CONFLICT, ClientOutcome, ClientTransaction, OVERDRAWN, ObservedValue, OperationError,
+    RequestResult,
+};
 
-use super::super::http::{HttpError, Response};
-use super::super::transaction::{Played, play};
-use super::client::{EtcdClient, failure};
+use super::super::http::{HttpError, HttpResponse};
+use super::super::transaction::{TxnEffects, evaluate_locally};
+use super::client::{EtcdClient, classify_failure};
 
 /// The gateway's endpoint for transactions.
-const PATH: &str = "/v3/kv/txn";
+const TXN_PATH: &str = "/v3/kv/txn";
 
 /// A key's value and the revision of its last modification, which is 0 if the key is absent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Held {
+struct RevisionedValue {
     text: Option<String>,
     revision: String,
 }
 
-type AllHeld = BTreeMap<String, Held>;
+type KeySnapshot = BTreeMap<String, RevisionedValue>;
 
 impl EtcdClient {
     /// Encodes the first request of a transaction.
     pub(super) async fn prepare_transaction(
         &mut self,
-        transaction: &Transaction,
+        transaction: &ClientTransaction,
         deadline: Duration,
-    ) -> Result<(), ErrorNote> {
+    ) -> Result<(), OperationError> {
         // Writes must not be based on stale reads, so only read-only transactions read locally.
-        let is_local = self.serializable && transaction.changes_nothing();
+        let is_local = self.serializable && transaction.is_read_only();
         let read = read_request(transaction, is_local);
-        self.connect(deadline).await?.encode_post(PATH, &read);
+        self.connect(deadline).await?.encode_post(TXN_PATH, &read);
         Ok(())
     }
 
     /// Executes the transaction whose first request was prepared.
-    pub(super) async fn transact(&mut self, transaction: &Transaction) -> Ended {
+    pub(super) async fn transact(&mut self, transaction: &ClientTransaction) -> RequestResult {
         match self.try_transaction(transaction).await {
-            Ok(seen) => (Outcome::Ok(Seen::Nothing), seen),
+            Ok(seen) => (ClientOutcome::Ok(ObservedValue::Nothing), seen),
             Err(outcome) => (outcome, Vec::new()),
         }
     }
 
-    async fn try_transaction(&mut self, transaction: &Transaction) -> Result<Vec<Seen>, Outcome> {
+    async fn try_transaction(
+        &mut self,
+        transaction: &ClientTransaction,
+    ) -> Result<Vec<ObservedValue>, ClientOutcome> {
         let Some(connection) = &mut self.connection else {
-            return Err(Outcome::Failed(ErrorNote::new("unreachable", "not connected")));
+            return Err(ClientOutcome::Failed(OperationError::new("unreachable", "not connected")));
         };
         // Nothing has been written yet, so any error is a definite failure.
-        let held = held_in(transaction, connection.exchange().await)
-            .map_err(|(_, note)| Outcome::Failed(note))?;
-        let text = |key: &str| held.get(key)?.text.clone();
-        let Some(Played { seen, written }) = play(transaction, text) else {
-            let note = ErrorNote::new(OVERDRAWN, "the transaction would make a value negative");
-            return Err(Outcome::Failed(note));
+        let snapshot = parse_snapshot(transaction, connection.exchange().await)
+            .map_err(|(_, note)| ClientOutcome::Failed(note))?;
+        let text = |key: &str| snapshot.get(key)?.text.clone();
+        let Some(TxnEffects { observed: seen, written }) = evaluate_locally(transaction, text)
+        else {
+            let note =
+                OperationError::new(OVERDRAWN, "the transaction would make a value negative");
+            return Err(ClientOutcome::Failed(note));
         };
         if written.is_empty() {
             return Ok(seen);
         }
         let written = written.iter().map(|(key, text)| (&**key, text.as_str()));
-        connection.encode_post(PATH, &write_request(&held, written));
-        match decided(connection.exchange().await) {
+        connection.encode_post(TXN_PATH, &write_request(&snapshot, written));
+        match did_commit(connection.exchange().await) {
             Ok(true) => Ok(seen),
             Ok(false) => {
-                let note = ErrorNote::new(CONFLICT, "another transaction changed a key");
-                Err(Outcome::Failed(note))
+                let note = OperationError::new(CONFLICT, "another transaction changed a key");
+                Err(ClientOutcome::Failed(note))
             }
-            Err((true, note)) => Err(Outcome::Failed(note)),
-            Err((false, note)) => Err(Outcome::Unknown(note)),
+            Err((true, note)) => Err(ClientOutcome::Failed(note)),
+            Err((false, note)) => Err(ClientOutcome::Unknown(note)),
         }
     }
 }
 
-fn encoded(text: &str) -> String {
+fn to_base64(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
 /// Builds the request that reads each of the transaction's keys once, all at one revision.
-fn read_request(transaction: &Transaction, serializable: bool) -> String {
+fn read_request(transaction: &ClientTransaction, serializable: bool) -> String {
     let keys: BTreeSet<&str> =
-        sorting::set(transaction.micros().iter().map(|micro| &**micro.key()));
+        sorting::collect_set(transaction.micro_ops().iter().map(|micro| &**micro.key()));
     let range = |key: &str| {
-        let mut range = json!({ "key": encoded(key) });
+        let mut range = json!({ "key": to_base64(key) });
         if serializable {
             range["serializable"] = true.into();
         }
@@ -101,18 +109,21 @@ fn read_request(transaction: &Transaction, serializable: bool) -> String {
 }
 
 /// Builds the request that stores `written` if no key has changed since it was read.
-fn write_request<'a>(held: &AllHeld, written: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    let is_same = |(key, held): (&String, &Held)| {
+fn write_request<'a>(
+    snapshot: &KeySnapshot,
+    written: impl Iterator<Item = (&'a str, &'a str)>,
+) -> String {
+    let is_same = |(key, snapshot): (&String, &RevisionedValue)| {
         json!({
-            "key": encoded(key),
+            "key": to_base64(key),
             "result": "EQUAL",
             "target": "MOD",
-            "mod_revision": held.revision,
+            "mod_revision": snapshot.revision,
         })
     };
-    let put = |(key, text): (&str, &str)| json!({ "request_put": { "key": encoded(key), "value": encoded(text) } });
+    let put = |(key, text): (&str, &str)| json!({ "request_put": { "key": to_base64(key), "value": to_base64(text) } });
     json!({
-        "compare": held.iter().map(is_same).collect::<Vec<_>>(),
+        "compare": snapshot.iter().map(is_same).collect::<Vec<_>>(),
         "success": written.map(put).collect::<Vec<_>>(),
     })
     .to_string()
@@ -120,7 +131,7 @@ fn write_request<'a>(held: &AllHeld, written: impl Iterator<Item = (&'a str, &'a
 
 /// The fields that the client needs from a txn response.
 #[derive(Deserialize)]
-struct Reply {
+struct TxnResponse {
     /// Required, so that JSON that is not an etcd response fails to parse.
     #[serde(rename = "header")]
     _header: IgnoredAny,
@@ -133,7 +144,7 @@ struct Reply {
 
 /// A key and its value in Base64, with their revision. etcd omits empty fields.
 #[derive(Deserialize)]
-struct Pair {
+struct RevisionedKeyValue {
     #[serde(default)]
     key: String,
     #[serde(default)]
@@ -142,62 +153,72 @@ struct Pair {
 }
 
 /// Whether a failed request definitely had no effect, and a description of the error.
-type Lost = (bool, ErrorNote);
+type TxnFailure = (bool, OperationError);
 
-fn reply_in(reply: Result<Response, HttpError>) -> Result<(Reply, String), Lost> {
+fn parse_response(
+    reply: Result<HttpResponse, HttpError>,
+) -> Result<(TxnResponse, String), TxnFailure> {
     let response = match reply {
         Ok(response) if response.status == 200 => response,
-        other => return Err(failure(other)),
+        other => return Err(classify_failure(other)),
     };
     let body = String::from_utf8_lossy(&response.body).into_owned();
-    let reply = serde_json::from_str(&body).map_err(|_| malformed(&body))?;
+    let reply = serde_json::from_str(&body).map_err(|_| malformed_response(&body))?;
     Ok((reply, body))
 }
 
-fn malformed(body: &str) -> Lost {
-    (false, ErrorNote::new("malformed-reply", body))
+fn malformed_response(body: &str) -> TxnFailure {
+    (false, OperationError::new("malformed-reply", body))
 }
 
 /// Decodes the value and revision of each of the transaction's keys from the read response.
-fn held_in(transaction: &Transaction, reply: Result<Response, HttpError>) -> Result<AllHeld, Lost> {
-    let (reply, body) = reply_in(reply)?;
-    let absent = |key: &str| (key.to_owned(), Held { text: None, revision: "0".into() });
-    let mut held: AllHeld = transaction.micros().iter().map(|micro| absent(micro.key())).collect();
-    if reply.responses.len() != held.len() {
-        return Err(malformed(&body));
+fn parse_snapshot(
+    transaction: &ClientTransaction,
+    reply: Result<HttpResponse, HttpError>,
+) -> Result<KeySnapshot, TxnFailure> {
+    let (reply, body) = parse_response(reply)?;
+    let absent = |key: &str| (key.to_owned(), RevisionedValue { text: None, revision: "0".into() });
+    let mut snapshot: KeySnapshot =
+        transaction.micro_ops().iter().map(|micro| absent(micro.key())).collect();
+    if reply.responses.len() != snapshot.len() {
+        return Err(malformed_response(&body));
     }
     for response in &reply.responses {
-        let Some(range) = response.get("response_range") else { return Err(malformed(&body)) };
+        let Some(range) = response.get("response_range") else {
+            return Err(malformed_response(&body));
+        };
         let Some(pairs) = range.get("kvs") else { continue };
-        let pairs = Vec::<Pair>::deserialize(pairs).map_err(|_| malformed(&body))?;
-        for Pair { key, value, mod_revision } in pairs {
+        let pairs =
+            Vec::<RevisionedKeyValue>::deserialize(pairs).map_err(|_| malformed_response(&body))?;
+        for RevisionedKeyValue { key, value, mod_revision } in pairs {
             let text = |encoded: &str| {
-                let bytes = BASE64_STANDARD.decode(encoded).map_err(|_| malformed(&body))?;
+                let bytes =
+                    BASE64_STANDARD.decode(encoded).map_err(|_| malformed_response(&body))?;
                 Ok(String::from_utf8_lossy(&bytes).into_owned())
             };
-            let place = held.get_mut(&text(&key)?).ok_or_else(|| malformed(&body))?;
-            *place = Held { text: Some(text(&value)?), revision: mod_revision };
+            let entry = snapshot.get_mut(&text(&key)?).ok_or_else(|| malformed_response(&body))?;
+            *entry = RevisionedValue { text: Some(text(&value)?), revision: mod_revision };
         }
     }
-    Ok(held)
+    Ok(snapshot)
 }
 
 /// Returns whether the comparisons succeeded, and thus whether the writes were applied.
-fn decided(reply: Result<Response, HttpError>) -> Result<bool, Lost> {
-    reply_in(reply).map(|(reply, _)| reply.succeeded)
+fn did_commit(reply: Result<HttpResponse, HttpError>) -> Result<bool, TxnFailure> {
+    parse_response(reply).map(|(reply, _)| reply.succeeded)
 }
 
 #[cfg(test)]
 mod tests {
-    use squall_workloads::Micro;
+    use squall_workloads::ClientMicroOp;
 
     use super::*;
 
-    fn transaction() -> Transaction {
-        Transaction::new([
-            Micro::ReadList { key: "l".into() },
-            Micro::Append { key: "l".into(), value: 3 },
-            Micro::Read { key: "x".into() },
+    fn transaction() -> ClientTransaction {
+        ClientTransaction::new([
+            ClientMicroOp::ReadList { key: "l".into() },
+            ClientMicroOp::Append { key: "l".into(), value: 3 },
+            ClientMicroOp::Read { key: "x".into() },
         ])
     }
 
@@ -212,23 +233,29 @@ mod tests {
             r#"{"success":[{"request_range":{"key":"bA=="}},{"request_range":{"key":"eA=="}}]}"#
         );
         assert!(read_request(&transaction, true).contains(r#""serializable":true"#));
-        let held = held_in(&transaction, Ok(Response::of(200, READ))).expect("a good reply");
-        assert_eq!(held["l"], Held { text: Some("17,".into()), revision: "5".into() });
-        assert_eq!(held["x"], Held { text: None, revision: "0".into() });
-        let request = write_request(&held, [("l", "17,3,")].into_iter());
+        let snapshot =
+            parse_snapshot(&transaction, Ok(HttpResponse::new(200, READ))).expect("a good reply");
+        assert_eq!(
+            snapshot["l"],
+            RevisionedValue { text: Some("17,".into()), revision: "5".into() }
+        );
+        assert_eq!(snapshot["x"], RevisionedValue { text: None, revision: "0".into() });
+        let request = write_request(&snapshot, [("l", "17,3,")].into_iter());
         let request: Value = serde_json::from_str(&request).expect("we write JSON");
         assert_eq!(request["compare"][0]["mod_revision"], "5");
         assert_eq!(request["compare"][1]["mod_revision"], "0");
-        assert_eq!(request["success"][0]["request_put"]["value"], encoded("17,3,"));
+        assert_eq!(request["success"][0]["request_put"]["value"], to_base64("17,3,"));
     }
 
     #[test]
-    fn only_a_reply_says_that_something_was_written() {
-        let ended = |status, body: &str| decided(Ok(Response::of(status, body)));
+    fn only_a_valid_response_confirms_a_commit() {
+        let ended = |status, body: &str| did_commit(Ok(HttpResponse::new(status, body)));
         assert_eq!(ended(200, r#"{"header":{},"succeeded":true}"#), Ok(true));
         assert_eq!(ended(200, r#"{"header":{}}"#), Ok(false), "a comparison did not hold");
         assert!(matches!(ended(200, "{}"), Err((false, _))));
         assert!(matches!(ended(500, "?"), Err((false, _))));
-        assert!(held_in(&transaction(), Ok(Response::of(200, r#"{"header":{}}"#))).is_err());
+        assert!(
+            parse_snapshot(&transaction(), Ok(HttpResponse::new(200, r#"{"header":{}}"#))).is_err()
+        );
     }
 }

@@ -1,10 +1,10 @@
 //! The `shows` phrases of released cluster files must keep matching the checker's messages.
 
-use squall_checker::formats::{ReadOptions, understand};
-use squall_checker::judge::{Class, Judging, Traces, judge_interpretations};
+use squall_checker::check::{AvailableTraces, CheckOptions, ViolationClass, check_interpretations};
+use squall_checker::formats::{ReadOptions, read_interpretations};
 use squall_checker::verdict::Verdict;
 
-use super::{KnownBug, Ran, explanations};
+use super::{KnownBug, RunFacts, matching_bugs};
 use crate::systems::cluster_file::ClusterFile;
 
 const DUPLICATE: &str = "etcd-io/etcd#15271";
@@ -16,12 +16,12 @@ const ETCD: &str = "etcd 3.4.23";
 const POSTGRES: &str = "postgres (postgres (PostgreSQL) 12.3)";
 
 /// Builds a known bug that affects every release.
-fn bug(source: &str, shows: &[&str]) -> KnownBug {
+fn known_bug(source: &str, phrases: &[&str]) -> KnownBug {
     KnownBug {
         about: String::new(),
         source: source.into(),
         releases: vec!["0..99".into()],
-        shows: shows.iter().map(|phrase| (*phrase).to_owned()).collect(),
+        shows: phrases.iter().map(|phrase| (*phrase).to_owned()).collect(),
         after: Vec::new(),
         nodes: None,
     }
@@ -29,17 +29,17 @@ fn bug(source: &str, shows: &[&str]) -> KnownBug {
 
 /// Returns the bugs with their released phrases. Users have copies of those, so do not update this
 /// list.
-fn released() -> Vec<KnownBug> {
+fn released_bugs() -> Vec<KnownBug> {
     vec![
-        bug(DUPLICATE, &["twice within one opening"]),
-        bug(LOST_DELETE, &["lost the delete"]),
-        bug(EARLY_BOOKMARK, &["bookmark"]),
-        bug(WRITE_SKEW, &["write skew", "cycle"]),
+        known_bug(DUPLICATE, &["twice within one opening"]),
+        known_bug(LOST_DELETE, &["lost the delete"]),
+        known_bug(EARLY_BOOKMARK, &["bookmark"]),
+        known_bug(WRITE_SKEW, &["write skew", "cycle"]),
     ]
 }
 
 /// Returns the bugs in the current templates that have `shows` phrases.
-fn current() -> Vec<KnownBug> {
+fn template_bugs() -> Vec<KnownBug> {
     [include_str!("../templates/etcd.toml"), include_str!("../templates/postgres.toml")]
         .into_iter()
         .flat_map(|text| ClusterFile::from_toml(text).expect("a valid template").known)
@@ -48,55 +48,74 @@ fn current() -> Vec<KnownBug> {
 }
 
 /// Returns the references of the known bugs that match a violation message.
-fn selected(known: &[KnownBug], system: &str, message: &str) -> Vec<String> {
-    let ran = Ran { system: system.into(), nodes: 1, verdict: message.into(), ..Ran::default() };
-    explanations(known, &ran).into_iter().map(|found| found.reference).collect()
+fn matching_references(known: &[KnownBug], system: &str, message: &str) -> Vec<String> {
+    let ran = RunFacts {
+        system: system.into(),
+        nodes: 1,
+        verdict: message.into(),
+        ..RunFacts::default()
+    };
+    matching_bugs(known, &ran).into_iter().map(|found| found.reference).collect()
 }
 
 /// Checks an invalid history, and joins its violation messages as a report does.
-fn violations(history: &str) -> String {
-    let read = understand(history.as_bytes(), &ReadOptions::default(), None).expect("a history");
-    let result = judge_interpretations(&read.interpretations, Traces::Missing, &Judging::default());
+fn violation_messages(history: &str) -> String {
+    let read =
+        read_interpretations(history.as_bytes(), &ReadOptions::default(), None).expect("a history");
+    let result = check_interpretations(
+        &read.interpretations,
+        AvailableTraces::Missing,
+        &CheckOptions::default(),
+    );
     assert_eq!(result.verdict, Verdict::Invalid, "{:?}\n{history}", result.findings);
-    let safety = result.findings.iter().filter(|finding| finding.class == Some(Class::Safety));
+    let safety =
+        result.findings.iter().filter(|finding| finding.class == Some(ViolationClass::Safety));
     safety.map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; ")
 }
 
 /// Builds a history from its header and the JSON fields of its events, which are 10 ns apart.
-fn history(header: &str, events: impl IntoIterator<Item = String>) -> String {
+fn build_history(header: &str, events: impl IntoIterator<Item = String>) -> String {
     let timed = (1..).zip(events).map(|(n, fields)| format!("{{\"time\":{n}0,{fields}}}\n"));
     std::iter::once(format!("{header}\n")).chain(timed).collect()
 }
 
 /// Builds a history in which a client writes, deletes and writes `k` at revisions 1 to 3, and a
 /// change feed then delivers `items`.
-fn feed(items: &[&str]) -> String {
-    let of_feed = |fields: &str| format!(r#""type":"feed","process":"w",{fields}"#);
-    let opened = [r#""f":"watch""#, r#""opened":{"revision":0}"#].map(of_feed);
+fn feed_history(items: &[&str]) -> String {
+    let feed_line = |fields: &str| format!(r#""type":"feed","process":"w",{fields}"#);
+    let opened = [r#""f":"watch""#, r#""opened":{"revision":0}"#].map(feed_line);
     let writes = ["1", "null", "3"].into_iter().flat_map(|value| {
         ["invoke", "ok"].map(|kind| {
             format!(r#""type":"{kind}","process":0,"f":"write","key":"k","value":{value}"#)
         })
     });
-    let items = items.iter().map(|item| of_feed(item));
-    history(r#"{"squall_history":1}"#, opened.into_iter().chain(writes).chain(items))
+    let items = items.iter().map(|item| feed_line(item));
+    build_history(r#"{"squall_history":1}"#, opened.into_iter().chain(writes).chain(items))
 }
 
 /// Builds a history of concurrent transactions on a store that claims serializability.
-fn transactions(all: &[&str]) -> String {
+fn txn_history(txns: &[&str]) -> String {
     let events = ["invoke", "ok"].into_iter().flat_map(|kind| {
-        all.iter().enumerate().map(move |(process, steps)| {
+        txns.iter().enumerate().map(move |(process, steps)| {
             format!(r#""type":"{kind}","process":{process},"f":"txn","value":{steps}"#)
         })
     });
-    history(r#"{"squall_history":1,"promises":"ser"}"#, events)
+    build_history(r#"{"squall_history":1,"promises":"ser"}"#, events)
 }
 
 #[track_caller]
 fn assert_selects(system: &str, history: &str, expected: &[&str]) {
-    let message = violations(history);
-    assert_eq!(selected(&released(), system, &message), expected, "released files: {message}");
-    assert_eq!(selected(&current(), system, &message), expected, "templates: {message}");
+    let message = violation_messages(history);
+    assert_eq!(
+        matching_references(&released_bugs(), system, &message),
+        expected,
+        "released files: {message}"
+    );
+    assert_eq!(
+        matching_references(&template_bugs(), system, &message),
+        expected,
+        "templates: {message}"
+    );
 }
 
 #[test]
@@ -105,17 +124,17 @@ fn each_feed_violation_selects_only_its_own_bug() {
     let delete = r#""event":{"key":"k","value":null,"revision":2}"#;
     let last = r#""event":{"key":"k","value":3,"revision":3}"#;
     let bookmark = r#""bookmark":{"revision":3}"#;
-    assert_selects(ETCD, &feed(&[first, first, delete, last]), &[DUPLICATE]);
-    assert_selects(ETCD, &feed(&[first, last]), &[LOST_DELETE]);
-    assert_selects(ETCD, &feed(&[first, delete, bookmark, last]), &[EARLY_BOOKMARK]);
+    assert_selects(ETCD, &feed_history(&[first, first, delete, last]), &[DUPLICATE]);
+    assert_selects(ETCD, &feed_history(&[first, last]), &[LOST_DELETE]);
+    assert_selects(ETCD, &feed_history(&[first, delete, bookmark, last]), &[EARLY_BOOKMARK]);
 }
 
 #[test]
 fn write_skew_selects_its_bug_and_a_lost_update_does_not() {
     let skew = [r#"[["r","x",null],["w","y",1]]"#, r#"[["r","y",null],["w","x",1]]"#];
-    assert_selects(POSTGRES, &transactions(&skew), &[WRITE_SKEW]);
+    assert_selects(POSTGRES, &txn_history(&skew), &[WRITE_SKEW]);
     let lost_update = [r#"[["r","x",null],["w","x",1]]"#, r#"[["r","x",null],["w","x",2]]"#];
-    assert_selects(POSTGRES, &transactions(&lost_update), &[]);
+    assert_selects(POSTGRES, &txn_history(&lost_update), &[]);
 }
 
 /// The checker calls a longer cycle of anti-dependencies write skew, too. No released message has
@@ -127,20 +146,24 @@ fn a_cycle_selects_the_bug_only_if_it_is_write_skew() {
         r#"[["r","y",null],["w","z",1]]"#,
         r#"[["r","z",null],["w","x",1]]"#,
     ];
-    assert_selects(POSTGRES, &transactions(&anti_dependencies), &[WRITE_SKEW]);
+    assert_selects(POSTGRES, &txn_history(&anti_dependencies), &[WRITE_SKEW]);
     let circular_reads = [r#"[["r","x",1],["w","y",1]]"#, r#"[["r","y",1],["w","x",1]]"#];
-    assert_selects(POSTGRES, &transactions(&circular_reads), &[]);
+    assert_selects(POSTGRES, &txn_history(&circular_reads), &[]);
 }
 
 #[test]
 fn both_spellings_of_the_duplicate_phrase_match_old_and_new_messages() {
     let spellings = ["twice within one opening", "twice within one subscription"];
     for phrase in spellings {
-        let known = [bug(DUPLICATE, &[phrase])];
+        let known = [known_bug(DUPLICATE, &[phrase])];
         for spelling in spellings {
             let message = format!("feed w showed `k` = 1 {spelling}");
-            assert_eq!(selected(&known, ETCD, &message), [DUPLICATE], "{phrase}: {message}");
+            assert_eq!(
+                matching_references(&known, ETCD, &message),
+                [DUPLICATE],
+                "{phrase}: {message}"
+            );
         }
-        assert_eq!(selected(&known, ETCD, "feed w showed `k` = 1 twice"), [""; 0]);
+        assert_eq!(matching_references(&known, ETCD, "feed w showed `k` = 1 twice"), [""; 0]);
     }
 }

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::Message;
+use super::MaelstromMessage;
 use super::bridge::connect;
 
 /// Number of distinct keys that can be encoded in a set element.
-const KEYS: u64 = 1 << 16;
+const KEY_SPACE: u64 = 1 << 16;
 
 /// Error codes that mean the request had no effect, from Maelstrom's `doc/protocol.md`. Maelstrom's
 /// client treats all others as indefinite, including user-defined codes from 1000 up
@@ -35,76 +35,81 @@ pub(crate) enum SetKind {
 
 /// Executes operations from standard input until EOF, passing each response line to `print`.
 pub(crate) fn run(port: u16, set: SetKind, print: impl Fn(&str)) -> Result<()> {
-    let mut client = Client { port, set, connections: HashMap::new(), asked: 0 };
+    let mut client = MaelstromClient { port, set, connections: HashMap::new(), last_msg_id: 0 };
     for line in std::io::stdin().lock().lines() {
         let operation: Value =
             serde_json::from_str(&line?).context("cannot parse the operation")?;
-        let answer = client.answer(&operation);
+        let answer = client.execute(&operation);
         print(&format!("{answer}\n"));
     }
     Ok(())
 }
 
-struct Client {
+struct MaelstromClient {
     port: u16,
     set: SetKind,
     connections: HashMap<String, BufReader<TcpStream>>,
-    asked: u64,
+    last_msg_id: u64,
 }
 
 /// The reason why a request got no reply.
-enum Silence {
+enum NoReply {
     /// The connection failed, so the request was never sent.
-    Unreached(String),
+    NotSent(String),
     /// The request may have reached the node.
-    Lost(String),
+    Indeterminate(String),
 }
 
-impl Client {
+impl MaelstromClient {
     /// Executes an operation and returns its outcome in the client program protocol.
-    fn answer(&mut self, operation: &Value) -> Value {
-        let Some(request) = request(operation, self.set) else {
+    fn execute(&mut self, operation: &Value) -> Value {
+        let Some(request) = request_body(operation, self.set) else {
             return json!({ "failed": "Maelstrom's workloads do not have this operation" });
         };
         let node = operation["node"].as_str().unwrap_or_default();
         let timeout = Duration::from_secs_f64(operation["timeout"].as_f64().unwrap_or(1.0));
-        match self.ask(node, request, timeout) {
-            Ok(reply) => outcome(operation, &reply, self.set),
-            Err(Silence::Unreached(why)) => json!({ "failed": why }),
-            Err(Silence::Lost(why)) => {
+        match self.send_request(node, request, timeout) {
+            Ok(reply) => to_outcome(operation, &reply, self.set),
+            Err(NoReply::NotSent(why)) => json!({ "failed": why }),
+            Err(NoReply::Indeterminate(why)) => {
                 self.connections.remove(node);
                 json!({ "unknown": why })
             }
         }
     }
 
-    fn ask(&mut self, node: &str, mut body: Value, timeout: Duration) -> Result<Value, Silence> {
-        let until = Instant::now() + timeout;
+    fn send_request(
+        &mut self,
+        node: &str,
+        mut body: Value,
+        timeout: Duration,
+    ) -> Result<Value, NoReply> {
+        let deadline = Instant::now() + timeout;
         if !self.connections.contains_key(node) {
             let stream = connect(node, self.port, timeout)
-                .map_err(|error| Silence::Unreached(error.to_string()))?;
+                .map_err(|error| NoReply::NotSent(error.to_string()))?;
             self.connections.insert(node.to_owned(), BufReader::new(stream));
         }
         let stream = self.connections.get_mut(node).expect("it was just made");
-        let lost = |error: std::io::Error| Silence::Lost(error.to_string());
-        self.asked += 1;
-        body["msg_id"] = self.asked.into();
+        let lost = |error: std::io::Error| NoReply::Indeterminate(error.to_string());
+        self.last_msg_id += 1;
+        body["msg_id"] = self.last_msg_id.into();
         let src = format!("c{}", std::process::id());
-        let message = Message { src, dest: node.to_owned(), body };
-        stream.get_mut().write_all(message.line().as_bytes()).map_err(lost)?;
+        let message = MaelstromMessage { src, dest: node.to_owned(), body };
+        stream.get_mut().write_all(message.to_line().as_bytes()).map_err(lost)?;
         loop {
             let left =
-                until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+                deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             stream.get_ref().set_read_timeout(Some(left)).map_err(lost)?;
             let mut line = String::new();
             if stream.read_line(&mut line).map_err(lost)? == 0 {
-                return Err(Silence::Lost("the node closed the connection".to_owned()));
+                return Err(NoReply::Indeterminate("the node closed the connection".to_owned()));
             }
-            let reply: Message = serde_json::from_str(&line).map_err(|error| {
-                Silence::Lost(format!("the response is not a Maelstrom message: {error}"))
+            let reply: MaelstromMessage = serde_json::from_str(&line).map_err(|error| {
+                NoReply::Indeterminate(format!("the response is not a Maelstrom message: {error}"))
             })?;
             // Skip late replies to abandoned requests.
-            if reply.body["in_reply_to"] == self.asked {
+            if reply.body["in_reply_to"] == self.last_msg_id {
                 return Ok(reply.body);
             }
         }
@@ -113,27 +118,27 @@ impl Client {
 
 /// Maps a key to a number: `k3` is 6, `s3` is 7. Other names, which smoke tests use, are hashed to
 /// the top of the key space.
-fn number(key: &str) -> u64 {
+fn key_number(key: &str) -> u64 {
     let digits = |kind: &str| key.strip_prefix(kind)?.parse::<u64>().ok();
     match (digits("k"), digits("s")) {
         (Some(number), _) => 2 * number,
         (_, Some(number)) => 2 * number + 1,
-        _ => KEYS - 1 - key.bytes().map(u64::from).sum::<u64>() % 10_000,
+        _ => KEY_SPACE - 1 - key.bytes().map(u64::from).sum::<u64>() % 10_000,
     }
 }
 
 /// Builds the Maelstrom request body; `None` if its workloads lack this operation.
-fn request(operation: &Value, set: SetKind) -> Option<Value> {
+fn request_body(operation: &Value, set: SetKind) -> Option<Value> {
     let (f, value) = (operation["f"].as_str()?, &operation["value"]);
     if f == "txn" {
         let steps = value.as_array()?.iter().map(|step| {
             let what = step[0].as_str().filter(|what| matches!(*what, "r" | "w" | "append"))?;
-            Some(json!([what, number(step[1].as_str()?), step[2]]))
+            Some(json!([what, key_number(step[1].as_str()?), step[2]]))
         });
         return Some(json!({ "type": "txn", "txn": steps.collect::<Option<Vec<Value>>>()? }));
     }
-    let key = number(operation["key"].as_str()?);
-    let element = || Some(value.as_u64()? * KEYS + key % KEYS);
+    let key = key_number(operation["key"].as_str()?);
+    let element = || Some(value.as_u64()? * KEY_SPACE + key % KEY_SPACE);
     Some(match (operation["type"].as_str()?, f) {
         ("register", "read") => json!({ "type": "read", "key": key }),
         ("register", "write") => json!({ "type": "write", "key": key, "value": value }),
@@ -148,7 +153,7 @@ fn request(operation: &Value, set: SetKind) -> Option<Value> {
 }
 
 /// Converts the node's reply into a response of the client program protocol.
-fn outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
+fn to_outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
     let f = operation["f"].as_str().unwrap_or_default();
     if reply["type"] == "error" {
         let code = reply["code"].as_u64().unwrap_or(13);
@@ -160,13 +165,13 @@ fn outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
         };
     }
     match (operation["type"].as_str().unwrap_or_default(), f) {
-        (_, "txn") => json!({ "ok": renamed(&operation["value"], &reply["txn"]) }),
+        (_, "txn") => json!({ "ok": restore_key_names(&operation["value"], &reply["txn"]) }),
         ("set", "read") => {
             let field = if set == SetKind::GSet { "value" } else { "messages" };
-            let key = number(operation["key"].as_str().unwrap_or_default());
+            let key = key_number(operation["key"].as_str().unwrap_or_default());
             let elements = reply[field].as_array().into_iter().flatten().filter_map(Value::as_u64);
-            let own = elements.filter(|element| element % KEYS == key % KEYS);
-            json!({ "ok": own.map(|element| element / KEYS).collect::<Vec<u64>>() })
+            let own = elements.filter(|element| element % KEY_SPACE == key % KEY_SPACE);
+            json!({ "ok": own.map(|element| element / KEY_SPACE).collect::<Vec<u64>>() })
         }
         (_, "read") => json!({ "ok": reply["value"] }),
         _ => json!({ "ok": null }),
@@ -174,58 +179,63 @@ fn outcome(operation: &Value, reply: &Value, set: SetKind) -> Value {
 }
 
 /// Combines the functions and key names in `requested` with the values in `answered`.
-fn renamed(asked: &Value, answered: &Value) -> Value {
+fn restore_key_names(requested: &Value, answered: &Value) -> Value {
     let pairs =
-        asked.as_array().into_iter().flatten().zip(answered.as_array().into_iter().flatten());
-    pairs.map(|(asked, answered)| json!([asked[0], asked[1], answered[2]])).collect()
+        requested.as_array().into_iter().flatten().zip(answered.as_array().into_iter().flatten());
+    pairs.map(|(requested, answered)| json!([requested[0], requested[1], answered[2]])).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::systems::maelstrom::error;
+    use crate::systems::maelstrom::error_body;
 
-    fn asked(text: &str) -> Value {
+    fn parse_operation(text: &str) -> Value {
         serde_json::from_str(text).unwrap()
     }
 
     #[test]
     fn keys_and_elements_are_numbers() {
-        let write = asked(r#"{"f":"write","type":"register","key":"k3","value":17}"#);
+        let write = parse_operation(r#"{"f":"write","type":"register","key":"k3","value":17}"#);
         assert_eq!(
-            request(&write, SetKind::GSet),
+            request_body(&write, SetKind::GSet),
             Some(json!({ "type": "write", "key": 6, "value": 17 }))
         );
-        let add = asked(r#"{"f":"add","type":"set","key":"s2","value":9}"#);
-        let body = request(&add, SetKind::Broadcast).unwrap();
+        let add = parse_operation(r#"{"f":"add","type":"set","key":"s2","value":9}"#);
+        let body = request_body(&add, SetKind::Broadcast).unwrap();
         assert_eq!(body["type"], "broadcast");
         // Elements that belong to other keys must be filtered out.
-        let reply = json!({ "type": "read_ok", "messages": [body["message"], 3 * KEYS + 4] });
-        let read = asked(r#"{"f":"read","type":"set","key":"s2"}"#);
-        assert_eq!(outcome(&read, &reply, SetKind::Broadcast), json!({ "ok": [9] }));
+        let reply = json!({ "type": "read_ok", "messages": [body["message"], 3 * KEY_SPACE + 4] });
+        let read = parse_operation(r#"{"f":"read","type":"set","key":"s2"}"#);
+        assert_eq!(to_outcome(&read, &reply, SetKind::Broadcast), json!({ "ok": [9] }));
     }
 
     #[test]
     fn a_transaction_gets_its_names_back() {
-        let txn = asked(r#"{"f":"txn","type":"list","value":[["append","k1",5],["r","s0",null]]}"#);
-        let body = request(&txn, SetKind::GSet).unwrap();
+        let txn = parse_operation(
+            r#"{"f":"txn","type":"list","value":[["append","k1",5],["r","s0",null]]}"#,
+        );
+        let body = request_body(&txn, SetKind::GSet).unwrap();
         assert_eq!(body["txn"], json!([["append", 2, 5], ["r", 1, null]]));
         let reply = json!({ "type": "txn_ok", "txn": [["append", 2, 5], ["r", 1, [4]]] });
         let expected = json!({ "ok": [["append", "k1", 5], ["r", "s0", [4]]] });
-        assert_eq!(outcome(&txn, &reply, SetKind::GSet), expected);
+        assert_eq!(to_outcome(&txn, &reply, SetKind::GSet), expected);
     }
 
     #[test]
-    fn only_certain_errors_say_that_nothing_happened() {
-        let write = asked(r#"{"f":"write","type":"register","key":"k3","value":17}"#);
-        let of = |code| outcome(&write, &error(code, "why"), SetKind::GSet);
+    fn only_definite_error_codes_count_as_failures() {
+        let write = parse_operation(r#"{"f":"write","type":"register","key":"k3","value":17}"#);
+        let outcome_for = |code| to_outcome(&write, &error_body(code, "why"), SetKind::GSet);
         for code in [1, 10, 11, 12, 14, 20, 21, 22, 30] {
-            assert_eq!(of(code), json!({ "failed": "why" }), "{code}");
+            assert_eq!(outcome_for(code), json!({ "failed": "why" }), "{code}");
         }
         for code in [0, 2, 13, 15, 31, 99, 1000, 1001] {
-            assert_eq!(of(code), json!({ "unknown": "why" }), "{code}");
+            assert_eq!(outcome_for(code), json!({ "unknown": "why" }), "{code}");
         }
-        let read = asked(r#"{"f":"read","type":"register","key":"k3"}"#);
-        assert_eq!(outcome(&read, &error(20, "no key"), SetKind::GSet), json!({ "ok": null }));
+        let read = parse_operation(r#"{"f":"read","type":"register","key":"k3"}"#);
+        assert_eq!(
+            to_outcome(&read, &error_body(20, "no key"), SetKind::GSet),
+            json!({ "ok": null })
+        );
     }
 }

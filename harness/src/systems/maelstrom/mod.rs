@@ -23,44 +23,44 @@ use serde_json::{Value, json};
 use crate::codec;
 
 /// The port that the bridges listen on, unless the cluster file sets another.
-pub(crate) const PORT: u16 = 4000;
+pub(crate) const DEFAULT_PORT: u16 = 4000;
 
 /// Environment variable that tells a bridge which set workload the clients use.
-pub(crate) const SET: &str = "SQUALL_MAELSTROM_SET";
+pub(crate) const SET_VARIABLE: &str = "SQUALL_MAELSTROM_SET";
 
 /// Derives the value of [`SET_VARIABLE`] from a cluster file's `client` command. Only that command
 /// names the workload, but the nodes need to know it too.
-pub(crate) fn set_of(client: &str) -> Option<&'static str> {
-    let words: Vec<&str> = client.split_whitespace().collect();
-    let is_ours = words.contains(&"maelstrom") && words.contains(&"--client");
-    let is_broadcast = words.contains(&"--set=broadcast")
-        || words.windows(2).any(|two| two == ["--set", "broadcast"]);
+pub(crate) fn set_workload_for_client(client: &str) -> Option<&'static str> {
+    let args: Vec<&str> = client.split_whitespace().collect();
+    let is_ours = args.contains(&"maelstrom") && args.contains(&"--client");
+    let is_broadcast = args.contains(&"--set=broadcast")
+        || args.windows(2).any(|two| two == ["--set", "broadcast"]);
     (is_ours && is_broadcast).then_some("broadcast")
 }
 
 /// A message in the Maelstrom protocol.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Message {
+struct MaelstromMessage {
     src: String,
     dest: String,
     body: Value,
 }
 
-impl Message {
+impl MaelstromMessage {
     /// Builds the reply to this message, with source and destination swapped.
-    fn answer(&self, mut body: Value) -> Message {
+    fn reply(&self, mut body: Value) -> MaelstromMessage {
         body["in_reply_to"] = self.body["msg_id"].clone();
-        Message { src: self.dest.clone(), dest: self.src.clone(), body }
+        MaelstromMessage { src: self.dest.clone(), dest: self.src.clone(), body }
     }
 
-    fn line(&self) -> String {
-        let text = codec::json(self);
+    fn to_line(&self) -> String {
+        let text = codec::to_json(self);
         format!("{text}\n")
     }
 }
 
 /// Builds the body of a Maelstrom error. Some codes mean that the request had no effect.
-fn error(code: u64, text: &str) -> Value {
+fn error_body(code: u64, text: &str) -> Value {
     json!({ "type": "error", "code": code, "text": text })
 }
 
@@ -69,31 +69,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_learn_the_exercise_from_the_line_of_the_client() {
+    fn the_set_workload_comes_from_the_client_command() {
         for client in [
             "squall maelstrom --client --set broadcast",
             "squall maelstrom --set=broadcast --client",
         ] {
-            assert_eq!(set_of(client), Some("broadcast"), "{client}");
+            assert_eq!(set_workload_for_client(client), Some("broadcast"), "{client}");
         }
         for client in [
             "squall maelstrom --client",
             "squall maelstrom --client --set g-set",
             "python3 client.py --set broadcast",
         ] {
-            assert_eq!(set_of(client), None, "{client}");
+            assert_eq!(set_workload_for_client(client), None, "{client}");
         }
     }
 
     #[test]
-    fn an_answer_goes_back_to_who_asked() {
-        let asked: Message = serde_json::from_str(
+    fn a_reply_goes_to_the_sender() {
+        let request: MaelstromMessage = serde_json::from_str(
             r#"{"src":"c1","dest":"n2","body":{"type":"read","key":1,"msg_id":7}}"#,
         )
         .unwrap();
-        let answer = asked.answer(error(20, "no such key"));
-        assert_eq!((&*answer.src, &*answer.dest), ("n2", "c1"));
-        assert_eq!(answer.body["in_reply_to"], 7);
-        assert!(answer.line().ends_with("}\n"));
+        let response = request.reply(error_body(20, "no such key"));
+        assert_eq!((&*response.src, &*response.dest), ("n2", "c1"));
+        assert_eq!(response.body["in_reply_to"], 7);
+        assert!(response.to_line().ends_with("}\n"));
     }
 }

@@ -10,73 +10,75 @@ use std::io::{BufRead, BufReader, Write};
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::error;
+use super::error_body;
 use crate::codec;
 
 /// The services' write-ahead log, in the node's directory.
-const LOG: &str = "maelstrom-services.jsonl";
+const LOG_FILE: &str = "maelstrom-services.jsonl";
 
-const NAMES: [&str; 4] = ["lin-kv", "seq-kv", "lww-kv", "lin-tso"];
+const SERVICE_NAMES: [&str; 4] = ["lin-kv", "seq-kv", "lww-kv", "lin-tso"];
 
 pub(super) fn is_service(name: &str) -> bool {
-    NAMES.contains(&name)
+    SERVICE_NAMES.contains(&name)
 }
 
-pub(super) struct Services {
+pub(super) struct MaelstromServices {
     /// Stored values, keyed by the service name and the key's JSON text.
-    held: HashMap<String, Value>,
+    values: HashMap<String, Value>,
     log: File,
 }
 
-impl Services {
+impl MaelstromServices {
     /// Opens the log and replays it to restore the state from before the last kill.
-    pub(super) fn open() -> Result<Services> {
-        let mut held = HashMap::new();
-        if let Ok(file) = File::open(LOG) {
+    pub(super) fn open() -> Result<MaelstromServices> {
+        let mut values = HashMap::new();
+        if let Ok(file) = File::open(LOG_FILE) {
             // Skip unparsable lines: a crash may have truncated the last one.
             for line in BufReader::new(file).lines().map_while(Result::ok) {
                 if let Ok((key, value)) = serde_json::from_str::<(String, Value)>(&line) {
-                    held.insert(key, value);
+                    values.insert(key, value);
                 }
             }
         }
-        let log = File::options().create(true).append(true).open(LOG);
-        Ok(Services {
-            held,
+        let log = File::options().create(true).append(true).open(LOG_FILE);
+        Ok(MaelstromServices {
+            values,
             log: log.context("cannot open the log file of the Maelstrom services")?,
         })
     }
 
     /// Handles a request to `service` and returns the reply body.
-    pub(super) fn ask(&mut self, service: &str, body: &Value) -> Result<Value> {
-        let place = format!("{service} {}", body["key"]);
-        let held = self.held.get(&place);
-        let (value, answer) = match (body["type"].as_str().unwrap_or_default(), held) {
+    pub(super) fn handle_request(&mut self, service: &str, body: &Value) -> Result<Value> {
+        let key = format!("{service} {}", body["key"]);
+        let current = self.values.get(&key);
+        let (value, answer) = match (body["type"].as_str().unwrap_or_default(), current) {
             ("read", Some(value)) => return Ok(json!({ "type": "read_ok", "value": value })),
-            ("read", None) => return Ok(error(20, "key does not exist")),
+            ("read", None) => return Ok(error_body(20, "key does not exist")),
             ("write", _) => (body["value"].clone(), "write_ok"),
             ("cas", Some(value)) if *value == body["from"] => (body["to"].clone(), "cas_ok"),
             ("cas", Some(value)) => {
-                return Ok(error(22, &format!("expected {}, but had {value}", body["from"])));
+                return Ok(error_body(22, &format!("expected {}, but had {value}", body["from"])));
             }
             ("cas", None) if body["create_if_not_exists"] == true => (body["to"].clone(), "cas_ok"),
-            ("cas", None) => return Ok(error(20, "key does not exist")),
+            ("cas", None) => return Ok(error_body(20, "key does not exist")),
             ("ts", _) => {
-                let next = held.and_then(Value::as_u64).unwrap_or(0) + 1;
-                self.keep(place, next.into())?;
+                let next = current.and_then(Value::as_u64).unwrap_or(0) + 1;
+                self.persist(key, next.into())?;
                 return Ok(json!({ "type": "ts_ok", "ts": next }));
             }
-            (other, _) => return Ok(error(10, &format!("{service} does not support `{other}`"))),
+            (other, _) => {
+                return Ok(error_body(10, &format!("{service} does not support `{other}`")));
+            }
         };
-        self.keep(place, value)?;
+        self.persist(key, value)?;
         Ok(json!({ "type": answer }))
     }
 
-    fn keep(&mut self, place: String, value: Value) -> Result<()> {
-        let line = codec::json(&(&place, &value));
+    fn persist(&mut self, key: String, value: Value) -> Result<()> {
+        let line = codec::to_json(&(&key, &value));
         self.log.write_all(format!("{line}\n").as_bytes())?;
         self.log.sync_data()?;
-        self.held.insert(place, value);
+        self.values.insert(key, value);
         Ok(())
     }
 }

@@ -6,46 +6,51 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use squall_workloads::{
-    BoxFuture, Ended, ErrorNote, Outcome, Request as Asked, Stamp, StoreClient,
+    BoxFuture, ClientOutcome, IdempotencyKey, OperationError, RequestResult, StoreClient,
+    StoreRequest,
 };
 
-use super::super::wire::{Connection, Note, Reply, Request, WireError};
-use super::exchange::{SESSION_EXPIRED, conclude, error_note, with_request};
-use crate::client::Session;
+use super::super::wire::{WireConnection, WireError, WireErrorDetails, WireReply, WireRequest};
+use super::exchange::{SESSION_EXPIRED, to_completion, to_error_note, with_wire_request};
+use crate::client::StoreSession;
 
 /// A client bound to one node of the built-in Raft store.
 pub(super) struct RaftClient {
     pub(super) node: String,
     pub(super) address: SocketAddr,
     pub(super) name: String,
-    pub(super) session: Arc<Mutex<Session>>,
-    pub(super) connection: Option<Connection>,
+    pub(super) session: Arc<Mutex<StoreSession>>,
+    pub(super) connection: Option<WireConnection>,
 }
 
 impl RaftClient {
     /// Returns the session ID for this command, opening a session if necessary. Opening one does
     /// not affect the objects under test, so it happens before the operation is invoked.
-    async fn session(&mut self, stamp: Stamp, deadline: Duration) -> Result<u64, ErrorNote> {
+    async fn ensure_session(
+        &mut self,
+        stamp: IdempotencyKey,
+        deadline: Duration,
+    ) -> Result<u64, OperationError> {
         let is_open = self.session.lock().expect("no holder of this lock panics").is_open();
         if !is_open {
             let id = self.open_session(deadline).await?;
             self.session.lock().expect("no holder of this lock panics").open(id);
         }
         let mut session = self.session.lock().expect("no holder of this lock panics");
-        Ok(session.of_command(stamp)?.expect("a client is driven by one task at a time"))
+        Ok(session.session_for_command(stamp)?.expect("a client is driven by one task at a time"))
     }
 
-    async fn open_session(&mut self, deadline: Duration) -> Result<u64, ErrorNote> {
+    async fn open_session(&mut self, deadline: Duration) -> Result<u64, OperationError> {
         let connection = self.connection.as_mut().expect("connected by the caller");
-        connection.encode(&Request::Session {}, Stamp(0), None, deadline);
+        connection.encode(&WireRequest::Session {}, IdempotencyKey(0), None, deadline);
         let reply = tokio::time::timeout(deadline, connection.exchange()).await;
         match reply {
-            Ok(Ok(Reply::Session { id })) => Ok(id),
-            Ok(Ok(Reply::Failed(note) | Reply::Unknown(note))) => Err(error_note(note)),
+            Ok(Ok(WireReply::Session { id })) => Ok(id),
+            Ok(Ok(WireReply::Failed(note) | WireReply::Unknown(note))) => Err(to_error_note(note)),
             other => {
                 // A partial reply may be in flight, so the connection cannot be reused.
                 self.connection = None;
-                Err(ErrorNote::new(
+                Err(OperationError::new(
                     "unreachable",
                     format!("cannot open a client session: {other:?}"),
                 ))
@@ -54,26 +59,27 @@ impl RaftClient {
     }
 
     /// Connects if necessary and encodes the request, opening a session first for a write.
-    async fn encode(
+    async fn prepare_request(
         &mut self,
-        asked: &Asked,
-        stamp: Stamp,
+        client_request: &StoreRequest,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> Result<(), ErrorNote> {
+    ) -> Result<(), OperationError> {
         if self.connection.is_none() {
-            let opened = Connection::open(self.address, &self.name, deadline).await;
-            self.connection =
-                Some(opened.map_err(|error| ErrorNote::new("unreachable", error.to_string()))?);
+            let opened = WireConnection::open(self.address, &self.name, deadline).await;
+            self.connection = Some(
+                opened.map_err(|error| OperationError::new("unreachable", error.to_string()))?,
+            );
         }
-        let session = match asked.changes_nothing() {
+        let session = match client_request.is_read_only() {
             true => None,
-            false => Some(self.session(stamp, deadline).await?),
+            false => Some(self.ensure_session(stamp, deadline).await?),
         };
         let connection =
             self.connection.as_mut().expect("connected above, and a session keeps the connection");
         // Give the node 90 % of the deadline: a definite failure that arrives in time helps the
         // checker more than an indeterminate outcome.
-        with_request(asked, |request| {
+        with_wire_request(client_request, |request| {
             connection.encode(request, stamp, session, deadline * 9 / 10);
         });
         Ok(())
@@ -83,25 +89,27 @@ impl RaftClient {
     ///
     /// # Errors
     /// If the outcome is indeterminate.
-    async fn exchange(&mut self) -> Result<Reply, ErrorNote> {
+    async fn exchange(&mut self) -> Result<WireReply, OperationError> {
         let Some(connection) = &mut self.connection else {
-            return Ok(Reply::Failed(Note {
+            return Ok(WireReply::Failed(WireErrorDetails {
                 kind: "unreachable".into(),
                 message: "not connected".into(),
                 leader: None,
             }));
         };
         match connection.exchange().await {
-            Ok(Reply::Unknown(note)) => {
+            Ok(WireReply::Unknown(note)) => {
                 if note.kind == SESSION_EXPIRED {
                     self.session.lock().expect("no holder of this lock panics").expire();
                 }
-                Err(error_note(note))
+                Err(to_error_note(note))
             }
             Ok(reply) => Ok(reply),
-            Err(WireError::Io(error)) => Err(ErrorNote::new("connection-lost", error.to_string())),
+            Err(WireError::Io(error)) => {
+                Err(OperationError::new("connection-lost", error.to_string()))
+            }
             Err(error @ WireError::Malformed(_)) => {
-                Err(ErrorNote::new("malformed-reply", error.to_string()))
+                Err(OperationError::new("malformed-reply", error.to_string()))
             }
         }
     }
@@ -110,18 +118,22 @@ impl RaftClient {
 impl StoreClient for RaftClient {
     fn prepare<'a>(
         &'a mut self,
-        asked: &'a Asked,
-        stamp: Stamp,
+        request: &'a StoreRequest,
+        stamp: IdempotencyKey,
         deadline: Duration,
-    ) -> BoxFuture<'a, Result<(), ErrorNote>> {
-        Box::pin(self.encode(asked, stamp, deadline))
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
+        Box::pin(self.prepare_request(request, stamp, deadline))
     }
 
-    fn perform<'a>(&'a mut self, asked: &'a Asked, _deadline: Duration) -> BoxFuture<'a, Ended> {
+    fn perform<'a>(
+        &'a mut self,
+        request: &'a StoreRequest,
+        _deadline: Duration,
+    ) -> BoxFuture<'a, RequestResult> {
         Box::pin(async move {
             match self.exchange().await {
-                Ok(reply) => conclude(asked, reply),
-                Err(note) => (Outcome::Unknown(note), Vec::new()),
+                Ok(reply) => to_completion(request, reply),
+                Err(note) => (ClientOutcome::Unknown(note), Vec::new()),
             }
         })
     }

@@ -1,12 +1,12 @@
 //! Translates between workload operations and the Raft store's requests and replies.
 
 use squall_workloads::{
-    Argument, Ended, ErrorNote, Function, Micro, OVERDRAWN, Operation, Outcome, Request as Asked,
-    Seen, Transaction,
+    ClientFunction, ClientMicroOp, ClientOperation, ClientOutcome, ClientTransaction, OVERDRAWN,
+    ObservedValue, OperationArgument, OperationError, RequestResult, StoreRequest,
 };
 
-use super::super::transaction::{element, elements, seen};
-use super::super::wire::{Note, Part, Reply, Request};
+use super::super::transaction::{encode_element, observed_value, parse_list};
+use super::super::wire::{WireErrorDetails, WireMicroOp, WireReply, WireRequest};
 
 /// The error kind for a command whose client session has expired.
 pub(crate) const SESSION_EXPIRED: &str = "session-expired";
@@ -15,103 +15,115 @@ pub(crate) const SESSION_EXPIRED: &str = "session-expired";
 const INCREMENT: &str = "+";
 
 /// Builds the wire request for a workload request and passes it to `send`.
-pub(crate) fn with_request(asked: &Asked, send: impl FnOnce(&Request<'_>)) {
-    match asked {
-        Asked::Operation(operation) => with_operation(operation, send),
-        Asked::Transaction(transaction) => with_transaction(transaction, send),
+pub(crate) fn with_wire_request(request: &StoreRequest, send: impl FnOnce(&WireRequest<'_>)) {
+    match request {
+        StoreRequest::Operation(operation) => with_operation_request(operation, send),
+        StoreRequest::Transaction(transaction) => with_transaction_request(transaction, send),
     }
 }
 
 /// Converts the store's reply into the request's outcome and read values.
-pub(crate) fn conclude(asked: &Asked, reply: Reply) -> Ended {
-    match asked {
-        Asked::Operation(operation) => (conclude_operation(operation, reply), Vec::new()),
-        Asked::Transaction(transaction) => conclude_transaction(transaction, reply),
+pub(crate) fn to_completion(request: &StoreRequest, reply: WireReply) -> RequestResult {
+    match request {
+        StoreRequest::Operation(operation) => (operation_outcome(operation, reply), Vec::new()),
+        StoreRequest::Transaction(transaction) => transaction_completion(transaction, reply),
     }
 }
 
 /// Passes the wire request for `operation` to `send`. Counters and sets are append-only strings.
-fn with_operation(operation: &Operation, send: impl FnOnce(&Request<'_>)) {
+fn with_operation_request(operation: &ClientOperation, send: impl FnOnce(&WireRequest<'_>)) {
     let key = &*operation.key;
     match (operation.f, operation.argument) {
-        (Function::Write, Argument::Value(value)) => {
-            send(&Request::Put { key, value: &value.to_string() })
+        (ClientFunction::Write, OperationArgument::Value(value)) => {
+            send(&WireRequest::Put { key, value: &value.to_string() })
         }
-        (Function::Cas, Argument::Pair(expected, new)) => send(&Request::Cas {
+        (ClientFunction::Cas, OperationArgument::Pair(expected, new)) => send(&WireRequest::Cas {
             key,
             expect: expected.map(|value| value.to_string()).as_deref(),
             value: &new.to_string(),
         }),
-        (Function::Increment, _) => send(&Request::Append { key, value: INCREMENT }),
-        (Function::AddElement, Argument::Value(element)) => {
-            send(&Request::Append { key, value: &self::element(element) })
+        (ClientFunction::Increment, _) => send(&WireRequest::Append { key, value: INCREMENT }),
+        (ClientFunction::AddElement, OperationArgument::Value(element)) => {
+            send(&WireRequest::Append { key, value: &self::encode_element(element) })
         }
-        _ => send(&Request::Get { key }),
+        _ => send(&WireRequest::Get { key }),
     }
 }
 
-fn conclude_operation(operation: &Operation, reply: Reply) -> Outcome {
+fn operation_outcome(operation: &ClientOperation, reply: WireReply) -> ClientOutcome {
     match (reply, operation.f) {
-        (Reply::Value { value, .. }, Function::Read) => {
-            Outcome::Ok(Seen::from_text(value.as_deref()))
+        (WireReply::Value { value, .. }, ClientFunction::Read) => {
+            ClientOutcome::Ok(ObservedValue::from_text(value.as_deref()))
         }
-        (Reply::Value { value, .. }, Function::ReadCounter) => {
-            Outcome::Ok(count(&value.unwrap_or_default()))
+        (WireReply::Value { value, .. }, ClientFunction::ReadCounter) => {
+            ClientOutcome::Ok(parse_counter(&value.unwrap_or_default()))
         }
-        (Reply::Value { value, .. }, Function::ReadSet) => {
-            Outcome::Ok(elements(&value.unwrap_or_default()))
+        (WireReply::Value { value, .. }, ClientFunction::ReadSet) => {
+            ClientOutcome::Ok(parse_list(&value.unwrap_or_default()))
         }
-        (Reply::Stored { .. }, Function::Write | Function::Increment | Function::AddElement) => {
-            Outcome::Ok(Seen::Nothing)
+        (
+            WireReply::Stored { .. },
+            ClientFunction::Write | ClientFunction::Increment | ClientFunction::AddElement,
+        ) => ClientOutcome::Ok(ObservedValue::Nothing),
+        (WireReply::Cas { swapped: true, .. }, ClientFunction::Cas) => {
+            ClientOutcome::Ok(ObservedValue::Nothing)
         }
-        (Reply::Cas { swapped: true, .. }, Function::Cas) => Outcome::Ok(Seen::Nothing),
-        (Reply::Cas { swapped: false, seen, .. }, Function::Cas) => {
-            Outcome::Failed(ErrorNote::mismatch(Seen::from_text(seen.as_deref())))
+        (WireReply::Cas { swapped: false, seen, .. }, ClientFunction::Cas) => {
+            ClientOutcome::Failed(OperationError::mismatch(ObservedValue::from_text(
+                seen.as_deref(),
+            )))
         }
-        (Reply::Failed(note), _) => Outcome::Failed(error_note(note)),
-        (other, _) => Outcome::Unknown(ErrorNote::new("wrong-reply", format!("{other:?}"))),
+        (WireReply::Failed(note), _) => ClientOutcome::Failed(to_error_note(note)),
+        (other, _) => {
+            ClientOutcome::Unknown(OperationError::new("wrong-reply", format!("{other:?}")))
+        }
     }
 }
 
-pub(crate) fn error_note(note: Note) -> ErrorNote {
-    ErrorNote { leader: note.leader, ..ErrorNote::new(note.kind, note.message) }
+pub(crate) fn to_error_note(note: WireErrorDetails) -> OperationError {
+    OperationError { leader: note.leader, ..OperationError::new(note.kind, note.message) }
 }
 
 /// Decodes a counter's string as the number of increments in it.
-fn count(text: &str) -> Seen {
+fn parse_counter(text: &str) -> ObservedValue {
     let others = text.replace(INCREMENT, "");
     match i64::try_from(text.len()) {
-        Ok(count) if others.is_empty() => Seen::Number(count),
-        _ => Seen::foreign(text),
+        Ok(count) if others.is_empty() => ObservedValue::Number(count),
+        _ => ObservedValue::foreign(text),
     }
 }
 
-fn with_transaction(transaction: &Transaction, send: impl FnOnce(&Request<'_>)) {
+fn with_transaction_request(transaction: &ClientTransaction, send: impl FnOnce(&WireRequest<'_>)) {
     let part = |micro| match micro {
-        &Micro::Write { ref key, value } => Part::Put { key, value: value.to_string() },
-        &Micro::Append { ref key, value } => Part::Append { key, value: element(value) },
-        &Micro::Add { ref key, amount, opening } => Part::Add { key, amount, opening },
-        other => Part::Get { key: other.key() },
+        &ClientMicroOp::Write { ref key, value } => {
+            WireMicroOp::Put { key, value: value.to_string() }
+        }
+        &ClientMicroOp::Append { ref key, value } => {
+            WireMicroOp::Append { key, value: encode_element(value) }
+        }
+        &ClientMicroOp::Add { ref key, amount, opening } => {
+            WireMicroOp::Add { key, amount, opening }
+        }
+        other => WireMicroOp::Get { key: other.key() },
     };
-    let parts: Vec<Part<'_>> = transaction.micros().iter().map(part).collect();
-    send(&Request::Transaction { parts: &parts });
+    let parts: Vec<WireMicroOp<'_>> = transaction.micro_ops().iter().map(part).collect();
+    send(&WireRequest::Transaction { parts: &parts });
 }
 
-fn conclude_transaction(transaction: &Transaction, reply: Reply) -> Ended {
+fn transaction_completion(transaction: &ClientTransaction, reply: WireReply) -> RequestResult {
     let outcome = match reply {
-        Reply::Transaction { committed: true, seen: texts }
-            if texts.len() == transaction.micros().len() =>
+        WireReply::Transaction { committed: true, seen: texts }
+            if texts.len() == transaction.micro_ops().len() =>
         {
-            let pairs = transaction.micros().iter().zip(&texts);
-            let seen = pairs.map(|(micro, text)| seen(micro, text.as_deref())).collect();
-            return (Outcome::Ok(Seen::Nothing), seen);
+            let pairs = transaction.micro_ops().iter().zip(&texts);
+            let seen = pairs.map(|(micro, text)| observed_value(micro, text.as_deref())).collect();
+            return (ClientOutcome::Ok(ObservedValue::Nothing), seen);
         }
-        Reply::Transaction { committed: false, .. } => Outcome::Failed(ErrorNote::new(
-            OVERDRAWN,
-            "the transaction would make a value negative",
-        )),
-        Reply::Failed(note) => Outcome::Failed(error_note(note)),
-        other => Outcome::Unknown(ErrorNote::new("wrong-reply", format!("{other:?}"))),
+        WireReply::Transaction { committed: false, .. } => ClientOutcome::Failed(
+            OperationError::new(OVERDRAWN, "the transaction would make a value negative"),
+        ),
+        WireReply::Failed(note) => ClientOutcome::Failed(to_error_note(note)),
+        other => ClientOutcome::Unknown(OperationError::new("wrong-reply", format!("{other:?}"))),
     };
     (outcome, Vec::new())
 }
@@ -122,46 +134,53 @@ mod tests {
 
     #[test]
     fn counts_increments() {
-        assert_eq!(count(""), Seen::Number(0));
-        assert_eq!(count("+++"), Seen::Number(3));
-        assert_eq!(count("++x"), Seen::Foreign("++x".into()));
+        assert_eq!(parse_counter(""), ObservedValue::Number(0));
+        assert_eq!(parse_counter("+++"), ObservedValue::Number(3));
+        assert_eq!(parse_counter("++x"), ObservedValue::Foreign("++x".into()));
     }
 
     #[test]
-    fn a_comparison_that_failed_tells_what_it_saw() {
-        let cas = Operation::new(Function::Cas, "k", Argument::Pair(Some(1), 2));
+    fn a_failed_cas_reports_the_current_value() {
+        let cas =
+            ClientOperation::new(ClientFunction::Cas, "k", OperationArgument::Pair(Some(1), 2));
         let seen = |seen: Option<&str>| {
-            let reply = Reply::Cas { swapped: false, seen: seen.map(Into::into) };
-            match conclude_operation(&cas, reply) {
-                Outcome::Failed(note) => (note.kind.to_string(), note.seen),
+            let reply = WireReply::Cas { swapped: false, seen: seen.map(Into::into) };
+            match operation_outcome(&cas, reply) {
+                ClientOutcome::Failed(note) => (note.kind.to_string(), note.seen),
                 other => panic!("{other:?}"),
             }
         };
-        assert_eq!(seen(Some("5")), ("mismatch".into(), Some(Seen::Number(5))));
-        assert_eq!(seen(None), ("mismatch".into(), Some(Seen::Nothing)));
-        let swapped = Reply::Cas { swapped: true, seen: None };
-        assert_eq!(conclude_operation(&cas, swapped), Outcome::Ok(Seen::Nothing));
+        assert_eq!(seen(Some("5")), ("mismatch".into(), Some(ObservedValue::Number(5))));
+        assert_eq!(seen(None), ("mismatch".into(), Some(ObservedValue::Nothing)));
+        let swapped = WireReply::Cas { swapped: true, seen: None };
+        assert_eq!(operation_outcome(&cas, swapped), ClientOutcome::Ok(ObservedValue::Nothing));
     }
 
     #[test]
     fn a_transaction_ends_as_the_store_says() {
-        let transaction = Transaction::new([
-            Micro::ReadList { key: "x".into() },
-            Micro::Append { key: "x".into(), value: 3 },
+        let transaction = ClientTransaction::new([
+            ClientMicroOp::ReadList { key: "x".into() },
+            ClientMicroOp::Append { key: "x".into(), value: 3 },
         ]);
         let ended = |committed, seen: &[Option<&str>]| {
             let seen = seen.iter().map(|text| text.map(str::to_owned)).collect();
-            conclude_transaction(&transaction, Reply::Transaction { committed, seen })
+            transaction_completion(&transaction, WireReply::Transaction { committed, seen })
         };
-        let seen = vec![Seen::List(vec![17]), Seen::Nothing];
-        assert_eq!(ended(true, &[Some("17,"), None]), (Outcome::Ok(Seen::Nothing), seen));
-        assert!(matches!(ended(false, &[]), (Outcome::Failed(_), _)));
-        assert!(matches!(ended(true, &[]), (Outcome::Unknown(_), _)), "it saw too little");
+        let seen = vec![ObservedValue::List(vec![17]), ObservedValue::Nothing];
+        assert_eq!(
+            ended(true, &[Some("17,"), None]),
+            (ClientOutcome::Ok(ObservedValue::Nothing), seen)
+        );
+        assert!(matches!(ended(false, &[]), (ClientOutcome::Failed(_), _)));
+        assert!(matches!(ended(true, &[]), (ClientOutcome::Unknown(_), _)), "it saw too little");
     }
 
     #[test]
-    fn an_answer_to_another_question_is_no_answer() {
-        let stored = Reply::Stored { version: serde_json::Value::Null };
-        assert!(matches!(conclude_operation(&Operation::read("k"), stored), Outcome::Unknown(_)));
+    fn a_reply_of_the_wrong_type_is_an_unknown_outcome() {
+        let stored = WireReply::Stored { version: serde_json::Value::Null };
+        assert!(matches!(
+            operation_outcome(&ClientOperation::read("k"), stored),
+            ClientOutcome::Unknown(_)
+        ));
     }
 }

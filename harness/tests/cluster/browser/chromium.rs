@@ -9,20 +9,20 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 
 /// A headless Chromium process with a single page.
-pub(super) struct Browser {
+pub(super) struct HeadlessChromium {
     child: Child,
     out: File,
     messages: BufReader<File>,
     session: Value,
     next_id: u64,
     /// Uncaught exceptions, console output and log entries of the page.
-    pub(super) complaints: Vec<String>,
+    pub(super) console_messages: Vec<String>,
 }
 
-impl Browser {
-    pub(super) fn start(folder: &Path) -> Browser {
+impl HeadlessChromium {
+    pub(super) fn start(dir: &Path) -> HeadlessChromium {
         let pipe = |name: &str| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRWXU)
                 .expect("a named pipe can be made");
             path
@@ -33,7 +33,7 @@ impl Browser {
              --disable-sync --no-first-run --hide-scrollbars=false --user-data-dir=\"$1\" --remote-debugging-pipe 3<\"$2\" 4>\"$3\"";
         let child = Command::new("sh")
             .args(["-c", script, "browser"])
-            .args([folder.join("profile"), to.clone(), from.clone()])
+            .args([dir.join("profile"), to.clone(), from.clone()])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -42,13 +42,13 @@ impl Browser {
         // Opening a FIFO blocks until its other end is opened, so the order must match the shell's.
         let out = File::options().write(true).open(to).expect("the pipe to the browser opens");
         let messages = BufReader::new(File::open(from).expect("the pipe from the browser opens"));
-        let mut browser = Browser {
+        let mut browser = HeadlessChromium {
             child,
             out,
             messages,
             session: Value::Null,
             next_id: 1,
-            complaints: Vec::new(),
+            console_messages: Vec::new(),
         };
         let target = browser.call("Target.createTarget", json!({"url": "about:blank"}));
         let attached = browser.call(
@@ -71,12 +71,14 @@ impl Browser {
         let parameters = &message["params"];
         match message["method"].as_str() {
             Some("Runtime.exceptionThrown") => {
-                self.complaints.push(parameters["exceptionDetails"].to_string())
+                self.console_messages.push(parameters["exceptionDetails"].to_string())
             }
             Some("Runtime.consoleAPICalled") => {
-                self.complaints.push(parameters["args"].to_string())
+                self.console_messages.push(parameters["args"].to_string())
             }
-            Some("Log.entryAdded") => self.complaints.push(parameters["entry"]["text"].to_string()),
+            Some("Log.entryAdded") => {
+                self.console_messages.push(parameters["entry"]["text"].to_string())
+            }
             _ => {}
         }
         message
@@ -93,10 +95,10 @@ impl Browser {
         bytes.push(0);
         self.out.write_all(&bytes).expect("the browser can be written to");
         loop {
-            let answer = self.receive();
-            if answer["id"] == id {
-                assert!(answer["error"].is_null(), "{method}: {answer}");
-                return answer["result"].clone();
+            let response = self.receive();
+            if response["id"] == id {
+                assert!(response["error"].is_null(), "{method}: {response}");
+                return response["result"].clone();
             }
         }
     }
@@ -115,31 +117,31 @@ impl Browser {
 
     /// Polls `expression` until its value is not null, for up to 60 s.
     pub(super) fn wait_for(&mut self, expression: &str) -> Value {
-        let began = std::time::Instant::now();
+        let start = std::time::Instant::now();
         loop {
-            let answer = self.ask(expression);
-            if answer != Value::Null {
-                return answer;
+            let value = self.evaluate(expression);
+            if value != Value::Null {
+                return value;
             }
-            assert!(began.elapsed().as_secs() < 60, "{expression}: {:?}", self.complaints);
+            assert!(start.elapsed().as_secs() < 60, "{expression}: {:?}", self.console_messages);
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
     }
 
     /// Presses and releases `key`, which is a character or a key name.
-    pub(super) fn press(&mut self, key: &str) {
+    pub(super) fn press_key(&mut self, key: &str) {
         for kind in ["keyDown", "keyUp"] {
             self.call("Input.dispatchKeyEvent", json!({"type": kind, "key": key}));
         }
     }
 
-    pub(super) fn ask(&mut self, expression: &str) -> Value {
-        let answer =
+    pub(super) fn evaluate(&mut self, expression: &str) -> Value {
+        let response =
             self.call("Runtime.evaluate", json!({"expression": expression, "returnByValue": true}));
-        answer["result"]["value"].clone()
+        response["result"]["value"].clone()
     }
 
-    pub(super) fn photograph(&mut self, path: &Path) {
+    pub(super) fn save_screenshot(&mut self, path: &Path) {
         let shot = self.call(
             "Page.captureScreenshot",
             json!({"format": "png", "captureBeyondViewport": true}),
@@ -153,7 +155,7 @@ impl Browser {
     }
 }
 
-impl Drop for Browser {
+impl Drop for HeadlessChromium {
     fn drop(&mut self) {
         // Errors are ignored because Chromium may already have exited.
         let _ = self.child.kill();

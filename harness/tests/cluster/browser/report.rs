@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::chromium::Browser;
-use super::{HOSTILE, WIDTHS};
-use crate::common::{Squall, exit_code, installed};
+use super::chromium::HeadlessChromium;
+use super::{HOSTILE_TEXT, WIDTHS};
+use crate::common::{Squall, check_installed, exit_code};
 
 /// Builds a history with a stale read during a partition, using `name` for names, keys and values.
-fn run_of(name: &str) -> String {
+fn stale_read_history(name: &str) -> String {
     let header = json!({
         "squall_history": 1, "run": name, "seed": 7, "system": name, "nodes": [name, "n2"],
         "requested": ["partition"], "workload": name, "clients": 3, "seats": 3,
@@ -26,145 +26,161 @@ fn run_of(name: &str) -> String {
         let value = json!({"id": 0, "stage": stage, "probe": {"ok": true}, "asked": {"partition": {"shape": name}}});
         add(time_ms, "info", json!("nemesis"), "partition", value);
     }
-    for (process, f, seen, from_ms, to_ms) in [
+    for (process, f, result, from_ms, to_ms) in [
         (0, "write", format!("{name}1"), 0, 10),
         (1, "write", format!("{name}2"), 20, 30),
         (2, "read", format!("{name}1"), 40, 50),
     ] {
-        let argument = if f == "read" { Value::Null } else { json!(seen) };
+        let argument = if f == "read" { Value::Null } else { json!(result) };
         add(from_ms, "invoke", json!(process), f, argument);
-        add(to_ms, "ok", json!(process), f, json!(seen));
+        add(to_ms, "ok", json!(process), f, json!(result));
     }
     lines.sort_by_key(|(time, _)| *time);
     lines.into_iter().map(|(_, line)| format!("{line}\n")).collect()
 }
 
-fn page(squall: &Squall, name: &str, text: &str) -> PathBuf {
-    let path = |extension: &str| squall.folder().join(format!("{name}.{extension}"));
+fn render_report(squall: &Squall, name: &str, text: &str) -> PathBuf {
+    let path = |extension: &str| squall.dir().join(format!("{name}.{extension}"));
     std::fs::write(path("jsonl"), text).expect("the history can be saved");
     let (history, page) = (path("jsonl"), path("html"));
-    let said = squall.run(&[
+    let output = squall.run(&[
         "check",
         history.to_str().expect("a path of ours"),
         "--report",
         page.to_str().expect("a path of ours"),
     ]);
-    assert_eq!(exit_code(&said), 1, "{name}: {}", said.text());
-    assert!(said.stdout.trim_end().ends_with(&format!("{name}.html#why")), "{}", said.text());
+    assert_eq!(exit_code(&output), 1, "{name}: {}", output.text());
+    assert!(output.stdout.trim_end().ends_with(&format!("{name}.html#why")), "{}", output.text());
     page
 }
 
 /// Saves a copy of `page` as `name`, modified by `change`.
-fn changed(page: &Path, name: &str, change: impl FnOnce(String) -> String) -> PathBuf {
+fn modified_copy(page: &Path, name: &str, change: impl FnOnce(String) -> String) -> PathBuf {
     let text = std::fs::read_to_string(page).expect("the page can be read");
     let path = page.with_file_name(name);
     std::fs::write(&path, change(text)).expect("the page can be saved");
     path
 }
 
-const READY: &str = "document.documentElement.dataset.ready ?? null";
-const SHOWN: &str = "['canvas', '.stage svg'].map((one) => getComputedStyle(document.querySelector(one)).display).join()";
+const READY_JS: &str = "document.documentElement.dataset.ready ?? null";
+const DISPLAY_STYLES_JS: &str = "['canvas', '.stage svg'].map((one) => getComputedStyle(document.querySelector(one)).display).join()";
 
 #[test]
 #[ignore = "needs Chromium"]
-fn the_report_can_be_walked_by_keyboard_and_by_links() {
-    if !installed("chromium", "chromium") {
+fn the_report_can_be_navigated_by_keyboard_and_by_links() {
+    if !check_installed("chromium", "chromium") {
         return;
     }
     let squall = Squall::new();
-    let page = page(&squall, "plain", &run_of("k3"));
-    let mut browser = Browser::start(squall.folder());
+    let page = render_report(&squall, "plain", &stale_read_history("k3"));
+    let mut browser = HeadlessChromium::start(squall.dir());
     for (width, scheme) in WIDTHS.into_iter().zip(["light", "dark"]) {
         browser.load(&page, width, scheme);
-        browser.wait_for(READY);
-        assert_eq!(browser.ask(SHOWN), "block,none", "the canvas replaces the still picture");
+        browser.wait_for(READY_JS);
+        assert_eq!(
+            browser.evaluate(DISPLAY_STYLES_JS),
+            "block,none",
+            "the canvas replaces the still picture"
+        );
         let wide = "document.documentElement.scrollWidth - document.documentElement.clientWidth";
-        assert_eq!(browser.ask(wide), 0, "{width} px");
-        let first = browser.ask("document.querySelector('h1').innerText");
+        assert_eq!(browser.evaluate(wide), 0, "{width} px");
+        let first = browser.evaluate("document.querySelector('h1').innerText");
         let first = first.as_str().expect("a heading has text");
         assert!(
             first.contains("INVALID") && first.contains("Client 2 read the stale value"),
             "{first}"
         );
     }
-    let whole = browser.ask("range.textContent");
-    browser.press("v");
+    let full_range = browser.evaluate("range.textContent");
+    browser.press_key("v");
     browser.wait_for("/op=3$/.test(location.hash) || null");
-    let said = browser.ask("said.textContent");
-    assert!(said.as_str().is_some_and(|said| said.contains("--op 3")), "{said}");
-    browser.press("+");
-    browser.wait_for(&format!("range.textContent !== {whole} || null"));
-    browser.press("0");
+    let status = browser.evaluate("said.textContent");
+    assert!(status.as_str().is_some_and(|status| status.contains("--op 3")), "{status}");
+    browser.press_key("+");
+    browser.wait_for(&format!("range.textContent !== {full_range} || null"));
+    browser.press_key("0");
     browser.wait_for("/^#t=0-[^&]*$/.test(location.hash) || null");
-    browser.ask("location.hash = '#op=1'");
+    browser.evaluate("location.hash = '#op=1'");
     browser.wait_for("/^operation 1:/.test(said.textContent) || null");
-    assert_eq!(browser.complaints, Vec::<String>::new(), "the console is empty");
+    assert_eq!(browser.console_messages, Vec::<String>::new(), "the console is empty");
 }
 
 #[test]
 #[ignore = "needs Chromium"]
 fn hostile_text_in_a_report_stays_text() {
-    if !installed("chromium", "chromium") {
+    if !check_installed("chromium", "chromium") {
         return;
     }
     let squall = Squall::new();
-    let page = page(&squall, "hostile", &run_of(HOSTILE));
-    let mut browser = Browser::start(squall.folder());
+    let page = render_report(&squall, "hostile", &stale_read_history(HOSTILE_TEXT));
+    let mut browser = HeadlessChromium::start(squall.dir());
     browser.load(&page, WIDTHS[1], "light");
-    browser.wait_for(READY);
+    browser.wait_for(READY_JS);
     let inert =
         "document.querySelectorAll('img, iframe, object, foreignObject, style ~ style').length";
-    assert_eq!(browser.ask(inert), 0, "text became an element");
-    assert_eq!(browser.ask("document.scripts.length"), 3, "two of data, one of ours");
-    let text = browser.ask("document.title + document.body.innerText");
+    assert_eq!(browser.evaluate(inert), 0, "text became an element");
+    assert_eq!(browser.evaluate("document.scripts.length"), 3, "two of data, one of ours");
+    let text = browser.evaluate("document.title + document.body.innerText");
     let text = text.as_str().expect("a page has text");
     assert!(text.contains("<img src=x onerror="), "{text}");
     assert!(!text.contains(['\u{202e}', '\u{200b}', '\u{1b}', '\u{0}']), "{text}");
-    assert_eq!(browser.complaints, Vec::<String>::new(), "the console is empty");
+    assert_eq!(browser.console_messages, Vec::<String>::new(), "the console is empty");
     // Injects the same text unescaped, to test the Content Security Policy as a second defence.
-    let hole = changed(&page, "hole.html", |text| {
+    let injected = modified_copy(&page, "hole.html", |text| {
         text.replace(
             "<main>",
-            &format!("<main>{}<i onclick='1' style='color:red'></i>", HOSTILE.replace('\0', "")),
+            &format!(
+                "<main>{}<i onclick='1' style='color:red'></i>",
+                HOSTILE_TEXT.replace('\0', "")
+            ),
         )
     });
-    browser.load(&hole, WIDTHS[1], "light");
+    browser.load(&injected, WIDTHS[1], "light");
     browser.wait_for("document.querySelector('img') && 1");
-    let title = browser.ask("document.title");
+    let title = browser.evaluate("document.title");
     assert!(title.as_str().is_some_and(|title| title.starts_with("invalid")), "{title}");
-    let refused = browser.complaints.iter().filter(|text| text.contains("Content Security Policy"));
-    assert!(refused.count() >= 3, "image, script and style are refused: {:?}", browser.complaints);
+    let refused =
+        browser.console_messages.iter().filter(|text| text.contains("Content Security Policy"));
+    assert!(
+        refused.count() >= 3,
+        "image, script and style are refused: {:?}",
+        browser.console_messages
+    );
 }
 
 #[test]
 #[ignore = "needs Chromium"]
-fn a_report_stands_without_its_operations_without_scripts_and_on_paper() {
-    if !installed("chromium", "chromium") {
+fn a_report_is_readable_with_corrupt_data_without_scripts_and_in_print() {
+    if !check_installed("chromium", "chromium") {
         return;
     }
     let squall = Squall::new();
-    let page = page(&squall, "still", &run_of("k3"));
-    let damaged = changed(&page, "damaged.html", |text| {
+    let page = render_report(&squall, "still", &stale_read_history("k3"));
+    let damaged = modified_copy(&page, "damaged.html", |text| {
         let (before, data) =
             text.split_once("type=\"text/plain\">").expect("the operations are there");
         format!("{before}type=\"text/plain\">{}AAAA{}", &data[..16], &data[20..])
     });
-    let mut browser = Browser::start(squall.folder());
+    let mut browser = HeadlessChromium::start(squall.dir());
     browser.load(&damaged, WIDTHS[0], "light");
     browser.wait_for("document.documentElement.dataset.damaged ?? null");
-    let said = browser.ask("said.textContent");
-    assert!(said.as_str().is_some_and(|said| said.contains("are corrupt")), "{said}");
-    assert_eq!(browser.ask(SHOWN), "none,block", "the still picture stays");
+    let status = browser.evaluate("said.textContent");
+    assert!(status.as_str().is_some_and(|status| status.contains("are corrupt")), "{status}");
+    assert_eq!(browser.evaluate(DISPLAY_STYLES_JS), "none,block", "the still picture stays");
 
     browser.load(&page, WIDTHS[0], "light");
-    browser.wait_for(READY);
+    browser.wait_for(READY_JS);
     browser.call("Emulation.setEmulatedMedia", json!({"media": "print"}));
-    assert_eq!(browser.ask(SHOWN), "none,block", "a canvas would be blank on paper");
+    assert_eq!(
+        browser.evaluate(DISPLAY_STYLES_JS),
+        "none,block",
+        "a canvas would be blank on paper"
+    );
     let paper = browser.call("Page.printToPDF", json!({}));
     assert!(paper["data"].as_str().is_some_and(|data| data.len() > 10_000), "it can be printed");
 
     browser.call("Emulation.setEmulatedMedia", json!({"media": ""}));
     browser.call("Emulation.setScriptExecutionDisabled", json!({"value": true}));
     browser.load(&page, WIDTHS[0], "light");
-    assert_eq!(browser.ask(SHOWN), "none,block", "no script has run");
+    assert_eq!(browser.evaluate(DISPLAY_STYLES_JS), "none,block", "no script has run");
 }

@@ -52,20 +52,20 @@ pub(super) const EVENT_STOP: i32 = libc::PTRACE_EVENT_STOP;
 /// Installs the redirect in programs that launchers exec. It must be given every wait status, or
 /// tracees stay stopped.
 #[derive(Debug)]
-pub struct Follower {
+pub struct LauncherTracer {
     page: PathBuf,
 }
 
-impl Follower {
-    pub(super) fn new(page: &Path) -> Follower {
-        Follower { page: page.to_owned() }
+impl LauncherTracer {
+    pub(super) fn new(page: &Path) -> LauncherTracer {
+        LauncherTracer { page: page.to_owned() }
     }
 
     /// Detaches from a redirected process at its exec stop, or keeps tracing it if it is a
     /// launcher.
-    pub(super) fn let_go(&self, pid: Pid) -> Result<()> {
+    pub(super) fn detach_or_follow(&self, pid: Pid) -> Result<()> {
         if !is_launcher(pid) {
-            return unless_gone(ptrace::detach(pid, None))
+            return ignore_esrch(ptrace::detach(pid, None))
                 .map_err(Error::system(format!("detach from process {pid}")));
         }
         // `PTRACE_LISTEN` needs a seized tracee, not one from `PTRACE_TRACEME` (ptrace(2),
@@ -79,7 +79,7 @@ impl Follower {
             ptrace::seize(pid, options)?;
             kill(pid, Signal::SIGCONT)
         };
-        unless_gone(seize()).map_err(Error::system(format!("trace process {pid}")))
+        ignore_esrch(seize()).map_err(Error::system(format!("trace process {pid}")))
     }
 
     /// Handles a ptrace stop of a traced process and ignores any other status. Wait with `__WALL`,
@@ -87,17 +87,19 @@ impl Follower {
     ///
     /// # Errors
     /// If the redirect cannot be installed; the process then continues with the true time.
-    pub fn heed(&self, status: &WaitStatus) -> Result<()> {
-        let done = match *status {
+    pub fn handle_wait_status(&self, status: &WaitStatus) -> Result<()> {
+        let result = match *status {
             WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC) => {
                 return self.after_exec(pid);
             }
-            WaitStatus::PtraceEvent(pid, signal, EVENT_STOP) if is_stop(signal) => raw::listen(pid),
+            WaitStatus::PtraceEvent(pid, signal, EVENT_STOP) if is_stop_signal(signal) => {
+                raw::listen(pid)
+            }
             WaitStatus::PtraceEvent(pid, ..) => ptrace::cont(pid, None),
             WaitStatus::Stopped(pid, signal) => ptrace::cont(pid, signal),
             _ => return Ok(()),
         };
-        unless_gone(done).map_err(Error::system("resume a traced process"))
+        ignore_esrch(result).map_err(Error::system("resume a traced process"))
     }
 
     fn after_exec(&self, pid: Pid) -> Result<()> {
@@ -116,25 +118,25 @@ impl Follower {
             }
         }
         let installed = install(pid, &self.page);
-        let done = if installed.is_ok() && is_launcher(pid) {
+        let result = if installed.is_ok() && is_launcher(pid) {
             ptrace::cont(pid, None)
         } else {
             ptrace::detach(pid, None)
         };
-        unless_gone(done).map_err(Error::system(format!("detach from process {pid}")))?;
+        ignore_esrch(result).map_err(Error::system(format!("detach from process {pid}")))?;
         installed
     }
 }
 
 /// Treats `ESRCH` as success: the tracee was killed in the meantime.
-pub(super) fn unless_gone(done: nix::Result<()>) -> nix::Result<()> {
-    match done {
+pub(super) fn ignore_esrch(result: nix::Result<()>) -> nix::Result<()> {
+    match result {
         Err(Errno::ESRCH) => Ok(()),
         other => other,
     }
 }
 
-pub(super) fn is_stop(signal: Signal) -> bool {
+pub(super) fn is_stop_signal(signal: Signal) -> bool {
     matches!(signal, Signal::SIGSTOP | Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU)
 }
 
@@ -151,9 +153,9 @@ fn is_launcher(pid: Pid) -> bool {
 fn is_script(pid: Pid) -> bool {
     let read = || -> Option<[u8; 2]> {
         let vector = fs::read(format!("/proc/{pid}/auxv")).ok()?;
-        let address = entry_of(&vector, libc::AT_EXECFN)?;
+        let address = auxv_entry(&vector, libc::AT_EXECFN)?;
         let memory = File::open(format!("/proc/{pid}/mem")).ok()?;
-        let path = text_at(&memory, address)?;
+        let path = read_path_at(&memory, address)?;
         let path = fs::read_link(format!("/proc/{pid}/cwd")).ok()?.join(path);
         // The process may have a different root directory.
         let root = PathBuf::from(format!("/proc/{pid}/root"));
@@ -165,7 +167,7 @@ fn is_script(pid: Pid) -> bool {
 }
 
 /// Looks up an entry in the auxiliary vector, which consists of pairs of 64-bit words.
-fn entry_of(vector: &[u8], kind: u64) -> Option<u64> {
+fn auxv_entry(vector: &[u8], kind: u64) -> Option<u64> {
     let words: Vec<u64> = vector
         .chunks_exact(8)
         .map(|word| u64::from_ne_bytes(word.try_into().expect("chunks have 8 bytes")))
@@ -173,7 +175,7 @@ fn entry_of(vector: &[u8], kind: u64) -> Option<u64> {
     words.chunks_exact(2).find(|pair| pair[0] == kind).map(|pair| pair[1])
 }
 
-fn text_at(memory: &File, address: u64) -> Option<PathBuf> {
+fn read_path_at(memory: &File, address: u64) -> Option<PathBuf> {
     use std::os::unix::fs::FileExt;
     let mut bytes = vec![0; 4096];
     // A short read is fine: the stack may end before the buffer is full.
@@ -200,6 +202,6 @@ mod tests {
     fn finds_a_value_in_the_auxiliary_vector() {
         let vector: Vec<u8> =
             [33u64, 7, libc::AT_EXECFN, 9, 0, 0].into_iter().flat_map(u64::to_ne_bytes).collect();
-        assert_eq!((entry_of(&vector, libc::AT_EXECFN), entry_of(&vector, 5)), (Some(9), None));
+        assert_eq!((auxv_entry(&vector, libc::AT_EXECFN), auxv_entry(&vector, 5)), (Some(9), None));
     }
 }

@@ -6,8 +6,10 @@ use std::path::Path;
 
 use nix::unistd::Pid;
 
-use super::remote::Remote;
-use super::routine::{CLOCK_GETTIME_AT, GETTIMEOFDAY_AT, ORIGINAL_AT, ROUTINE, TIME_AT};
+use super::remote::StoppedTracee;
+use super::routine::{
+    CLOCK_GETTIME_OFFSET, GETTIMEOFDAY_OFFSET, ORIGINAL_POINTER_OFFSET, ROUTINE, TIME_OFFSET,
+};
 use super::vdso::Vdso;
 use crate::Result;
 use crate::clock::page::PAGE_BYTES;
@@ -22,65 +24,66 @@ const JUMP_BYTES: usize = 16;
 /// symbol values must lie inside the vDSO (rustix asserts this).
 pub(super) fn install(pid: Pid, page: &Path) -> Result<()> {
     let vdso = Vdso::read(pid.as_raw())?;
-    let original = vdso.base + vdso.function("clock_gettime", 1)?.value;
-    let (room, own) = (
-        vdso.function("gettimeofday", 2 * JUMP_BYTES as u64)?.value,
-        vdso.function("time", JUMP_BYTES as u64)?.value,
+    let original = vdso.base + vdso.find_function("clock_gettime", 1)?.value;
+    let (gettimeofday, time) = (
+        vdso.find_function("gettimeofday", 2 * JUMP_BYTES as u64)?.value,
+        vdso.find_function("time", JUMP_BYTES as u64)?.value,
     );
-    let moved = room + JUMP_BYTES as u64;
-    let mut remote = Remote::new(pid, vdso.syscall);
-    let code = map(&mut remote, page)? + PAGE_BYTES;
-    remote.write(code, &ROUTINE)?;
-    remote.write(code + ORIGINAL_AT, &original.to_le_bytes())?;
-    remote.write(vdso.base + room, &jump(code + GETTIMEOFDAY_AT))?;
-    remote.write(vdso.base + moved, &jump(code + CLOCK_GETTIME_AT))?;
-    remote.write(vdso.base + own, &jump(code + TIME_AT))?;
-    for symbol in vdso.symbols.iter().filter(|symbol| symbol.plain() == "clock_gettime") {
-        remote.write(vdso.base + symbol.value_at, &moved.to_le_bytes())?;
+    let new_clock_gettime = gettimeofday + JUMP_BYTES as u64;
+    let mut tracee = StoppedTracee::new(pid, vdso.syscall_address);
+    let code = map_pages(&mut tracee, page)? + PAGE_BYTES;
+    tracee.write(code, &ROUTINE)?;
+    tracee.write(code + ORIGINAL_POINTER_OFFSET, &original.to_le_bytes())?;
+    tracee.write(vdso.base + gettimeofday, &encode_jump(code + GETTIMEOFDAY_OFFSET))?;
+    tracee.write(vdso.base + new_clock_gettime, &encode_jump(code + CLOCK_GETTIME_OFFSET))?;
+    tracee.write(vdso.base + time, &encode_jump(code + TIME_OFFSET))?;
+    for symbol in vdso.symbols.iter().filter(|symbol| symbol.unprefixed_name() == "clock_gettime") {
+        tracee.write(vdso.base + symbol.value_offset, &new_clock_gettime.to_le_bytes())?;
     }
-    remote.give_signals()
+    tracee.redeliver_signals()
 }
 
 /// Encodes `endbr64; movabs rax, address; jmp rax`. No vDSO function takes an argument in rax, and
 /// all may clobber it.
-fn jump(address: u64) -> [u8; JUMP_BYTES] {
+fn encode_jump(address: u64) -> [u8; JUMP_BYTES] {
     let mut bytes = [0xf3, 0x0f, 0x1e, 0xfa, 0x48, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xe0];
     bytes[6..14].copy_from_slice(&address.to_le_bytes());
     bytes
 }
 
 /// Maps the clock page, followed by a page for the code, into the tracee; returns the base address.
-fn map(remote: &mut Remote, page: &Path) -> Result<u64> {
+fn map_pages(tracee: &mut StoppedTracee, page: &Path) -> Result<u64> {
     const NO_FILE: u64 = u64::MAX;
-    let (read, run) = (libc::PROT_READ as u64, libc::PROT_EXEC as u64);
+    let (read, exec) = (libc::PROT_READ as u64, libc::PROT_EXEC as u64);
     let (private, shared, fixed) =
         (libc::MAP_PRIVATE as u64, libc::MAP_SHARED as u64, libc::MAP_FIXED as u64);
     let anonymous = libc::MAP_ANONYMOUS as u64;
-    let both = [0, 2 * PAGE_BYTES, read | run, private | anonymous, NO_FILE, 0];
-    let base = remote.call("map memory", libc::SYS_mmap, both)?;
+    let both = [0, 2 * PAGE_BYTES, read | exec, private | anonymous, NO_FILE, 0];
+    let base = tracee.inject_syscall("map memory", libc::SYS_mmap, both)?;
     // Use the lower page as a buffer for the path until the file is mapped over it.
     let mut path = page.as_os_str().as_bytes().to_vec();
     path.push(0);
-    remote.write(base, &path)?;
+    tracee.write(base, &path)?;
     let flags = (libc::O_RDONLY | libc::O_CLOEXEC) as u64;
     let open = [i64::from(libc::AT_FDCWD).cast_unsigned(), base, flags, 0, 0, 0];
-    let file = remote.call(&format!("open {}", page.display()), libc::SYS_openat, open)?;
-    remote.call(
+    let file =
+        tracee.inject_syscall(&format!("open {}", page.display()), libc::SYS_openat, open)?;
+    tracee.inject_syscall(
         "map the shared clock file",
         libc::SYS_mmap,
         [base, PAGE_BYTES, read, shared | fixed, file, 0],
     )?;
-    remote.call("close the shared clock file", libc::SYS_close, [file, 0, 0, 0, 0, 0])?;
+    tracee.inject_syscall("close the shared clock file", libc::SYS_close, [file, 0, 0, 0, 0, 0])?;
     Ok(base)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::jump;
+    use super::encode_jump;
 
     #[test]
     fn a_jump_holds_its_address() {
         let expected = [0xf3, 0x0f, 0x1e, 0xfa, 0x48, 0xb8, 8, 7, 6, 5, 4, 3, 2, 1, 0xff, 0xe0];
-        assert_eq!(jump(0x0102_0304_0506_0708), expected);
+        assert_eq!(encode_jump(0x0102_0304_0506_0708), expected);
     }
 }

@@ -8,9 +8,9 @@
 //! - [`bypass`]: detects clock reads that bypass the redirect
 //! - [`raw`]: the unsafe ptrace calls
 
+mod bypass;
 mod follow;
 mod install;
-mod past;
 mod raw;
 mod remote;
 mod routine;
@@ -24,8 +24,8 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
-pub use self::follow::Follower;
-pub use self::past::count_past;
+pub use self::bypass::count_bypasses;
+pub use self::follow::LauncherTracer;
 use crate::{Error, Result};
 
 /// Checks whether clocks can be redirected on this architecture.
@@ -48,14 +48,14 @@ pub fn spawn(
     command: &mut Command,
     page: &Path,
     start: impl FnOnce(&mut Command) -> io::Result<Child>,
-) -> Result<(Child, Follower)> {
+) -> Result<(Child, LauncherTracer)> {
     let program = command.get_program().to_owned();
     raw::stop_at_exec(command);
     let mut child =
         start(command).map_err(Error::system(format!("start {}", program.display())))?;
-    let follower = Follower::new(page);
-    match redirect(&child, &follower, page) {
-        Ok(()) => Ok((child, follower)),
+    let tracer = LauncherTracer::new(page);
+    match redirect_at_exec(&child, &tracer, page) {
+        Ok(()) => Ok((child, tracer)),
         Err(error) => {
             // Do not run a node whose clock would differ from what the history records.
             let _ = child.kill();
@@ -65,7 +65,7 @@ pub fn spawn(
     }
 }
 
-fn redirect(child: &Child, follower: &Follower, page: &Path) -> Result<()> {
+fn redirect_at_exec(child: &Child, tracer: &LauncherTracer, page: &Path) -> Result<()> {
     let pid = Pid::from_raw(child.id().cast_signed());
     let fail = || format!("wait for process {pid} to call exec");
     match waitpid(pid, Some(WaitPidFlag::__WALL)).map_err(Error::system(fail()))? {
@@ -77,5 +77,5 @@ fn redirect(child: &Child, follower: &Follower, page: &Path) -> Result<()> {
         }
     }
     install::install(pid, page)?;
-    follower.let_go(pid)
+    tracer.detach_or_follow(pid)
 }

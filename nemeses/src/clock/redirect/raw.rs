@@ -10,11 +10,11 @@ use nix::unistd::Pid;
 /// Makes the child stop under ptrace before the first instruction of its program.
 #[allow(unsafe_code, reason = "pre_exec: only the child itself can ask to be traced")]
 pub(super) fn stop_at_exec(command: &mut Command) {
-    let ask = || nix::sys::ptrace::traceme().map_err(Into::into);
+    let trace_me = || nix::sys::ptrace::traceme().map_err(Into::into);
     // SAFETY: the closure runs in the forked child before exec; it makes one system call, allocates
     // nothing and takes no lock.
     unsafe {
-        command.pre_exec(ask);
+        command.pre_exec(trace_me);
     }
 }
 

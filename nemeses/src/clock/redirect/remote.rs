@@ -9,38 +9,38 @@ use nix::unistd::Pid;
 use crate::{Error, Result};
 
 /// System call results from this value up are negated error numbers.
-const ERRORS_FROM: u64 = (-4095i64).cast_unsigned();
+const FIRST_ERROR_RESULT: u64 = (-4095i64).cast_unsigned();
 /// Number of bytes that one ptrace write transfers.
 const WORD_BYTES: usize = size_of::<libc::c_long>();
 /// Length of the `syscall` instruction.
 const SYSCALL_BYTES: u64 = 2;
 
 /// A stopped ptrace tracee. Its registers are restored after every injected system call.
-pub(super) struct Remote {
+pub(super) struct StoppedTracee {
     pid: Pid,
     /// Address of a `syscall` instruction in the tracee's memory.
-    syscall: u64,
+    syscall_address: u64,
     /// Signals that arrived during injected calls and must be redelivered.
-    held: Vec<Signal>,
+    pending_signals: Vec<Signal>,
 }
 
-impl Remote {
-    pub(super) fn new(pid: Pid, syscall: u64) -> Remote {
-        Remote { pid, syscall, held: Vec::new() }
+impl StoppedTracee {
+    pub(super) fn new(pid: Pid, syscall_address: u64) -> StoppedTracee {
+        StoppedTracee { pid, syscall_address, pending_signals: Vec::new() }
     }
 
     /// Executes system call `number` in the tracee. `action` describes the call in error messages.
-    pub(super) fn call(
+    pub(super) fn inject_syscall(
         &mut self,
-        what: &str,
+        action: &str,
         number: libc::c_long,
         arguments: [u64; 6],
     ) -> Result<u64> {
         let pid = self.pid;
-        let fail = || format!("{what} in process {pid}");
+        let fail = || format!("{action} in process {pid}");
         let saved = ptrace::getregs(self.pid).map_err(Error::system(fail()))?;
         let mut registers = saved;
-        registers.rip = self.syscall;
+        registers.rip = self.syscall_address;
         registers.rax = number.cast_unsigned();
         // Disable system call restart, which would rewind the instruction pointer.
         registers.orig_rax = u64::MAX;
@@ -51,7 +51,7 @@ impl Remote {
         let result = ptrace::getregs(self.pid).map_err(Error::system(fail()))?.rax;
         ptrace::setregs(self.pid, saved).map_err(Error::system(fail()))?;
         stepped.map_err(Error::system(fail()))?;
-        if result >= ERRORS_FROM {
+        if result >= FIRST_ERROR_RESULT {
             let errno = Errno::from_raw(i32::try_from(result.wrapping_neg()).unwrap_or(0));
             return Err(Error::system(fail())(errno));
         }
@@ -64,13 +64,13 @@ impl Remote {
             ptrace::step(self.pid, None)?;
             match waitpid(self.pid, Some(WaitPidFlag::__WALL))? {
                 WaitStatus::Stopped(_, Signal::SIGTRAP)
-                    if ptrace::getregs(self.pid)?.rip == self.syscall + SYSCALL_BYTES =>
+                    if ptrace::getregs(self.pid)?.rip == self.syscall_address + SYSCALL_BYTES =>
                 {
                     return Ok(());
                 }
                 // The instruction has not executed yet.
                 WaitStatus::Stopped(_, Signal::SIGTRAP) => {}
-                WaitStatus::Stopped(_, signal) => self.held.push(signal),
+                WaitStatus::Stopped(_, signal) => self.pending_signals.push(signal),
                 WaitStatus::Exited(..) | WaitStatus::Signaled(..) => return Err(Errno::ESRCH),
                 _ => {}
             }
@@ -95,8 +95,8 @@ impl Remote {
     }
 
     /// Sends the deferred signals again. Call this before resuming the process.
-    pub(super) fn give_signals(self) -> Result<()> {
-        for signal in &self.held {
+    pub(super) fn redeliver_signals(self) -> Result<()> {
+        for signal in &self.pending_signals {
             kill(self.pid, *signal)
                 .map_err(Error::system(format!("redeliver {signal} to process {}", self.pid)))?;
         }

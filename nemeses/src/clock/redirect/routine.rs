@@ -5,14 +5,14 @@
 //! `global_asm!` would need unsafe code. A test assembles `routine.s` and compares the result.
 
 /// Offset in [`ROUTINE`] of the replacement for the vDSO's `clock_gettime` (vdso(7)).
-pub(super) const CLOCK_GETTIME_AT: u64 = 0;
+pub(super) const CLOCK_GETTIME_OFFSET: u64 = 0;
 /// Offset of the replacement for `gettimeofday`.
-pub(super) const GETTIMEOFDAY_AT: u64 = 0xc3;
+pub(super) const GETTIMEOFDAY_OFFSET: u64 = 0xc3;
 /// Offset of the replacement for `time`.
-pub(super) const TIME_AT: u64 = 0x10a;
+pub(super) const TIME_OFFSET: u64 = 0x10a;
 
 /// Offset in [`ROUTINE`] of the 8-byte pointer to the process's original `clock_gettime`.
-pub(super) const ORIGINAL_AT: u64 = 0x138;
+pub(super) const ORIGINAL_POINTER_OFFSET: u64 = 0x138;
 
 /// The injected machine code. It must be mapped directly after the clock page.
 #[rustfmt::skip]
@@ -79,20 +79,20 @@ mod tests {
     #[test]
     #[ignore = "needs binutils"]
     fn the_bytes_are_what_the_assembler_makes_of_the_source() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/clock/redirect/routine.s");
-        let (object, binary) = (folder.path().join("routine.o"), folder.path().join("routine.bin"));
+        let (object, binary) = (dir.path().join("routine.o"), dir.path().join("routine.bin"));
         run("as", &["--64".as_ref(), "-o".as_ref(), &object, &source]);
         run("objcopy", &["-Obinary".as_ref(), "-j.text".as_ref(), &object, &binary]);
         let symbols = run("nm", &[&object]);
         assert_eq!(std::fs::read(&binary).unwrap(), ROUTINE);
-        let places = [
-            ("clock_gettime", CLOCK_GETTIME_AT),
-            ("gettimeofday", GETTIMEOFDAY_AT),
-            ("time", TIME_AT),
-            ("original", ORIGINAL_AT),
+        let offsets = [
+            ("clock_gettime", CLOCK_GETTIME_OFFSET),
+            ("gettimeofday", GETTIMEOFDAY_OFFSET),
+            ("time", TIME_OFFSET),
+            ("original", ORIGINAL_POINTER_OFFSET),
         ];
-        for (name, at) in places {
+        for (name, at) in offsets {
             let line = format!("{at:016x} t {name}");
             assert!(
                 symbols.lines().any(|symbol| symbol == line),
@@ -102,8 +102,8 @@ mod tests {
     }
 
     #[test]
-    fn the_place_for_the_address_is_empty_and_fits_a_page() {
-        let at = usize::try_from(ORIGINAL_AT).unwrap();
+    fn the_pointer_slot_is_zeroed_and_the_routine_fits_a_page() {
+        let at = usize::try_from(ORIGINAL_POINTER_OFFSET).unwrap();
         assert_eq!((&ROUTINE[at..], at % 8), (&[0u8; 8][..], 0));
         assert!(ROUTINE.len() < 4096);
     }

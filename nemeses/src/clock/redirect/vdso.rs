@@ -13,17 +13,17 @@ const BYTES_MAX: u64 = 64 * 1024;
 pub(super) struct Vdso {
     /// Start address of the vDSO in the process.
     pub(super) base: u64,
-    pub(super) symbols: Vec<Symbol>,
+    pub(super) symbols: Vec<VdsoSymbol>,
     /// Address of a `syscall` instruction in the vDSO.
-    pub(super) syscall: u64,
+    pub(super) syscall_address: u64,
 }
 
 /// A symbol that the vDSO defines.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Symbol {
+pub(super) struct VdsoSymbol {
     pub(super) name: String,
     /// Offset of the symbol's `st_value` field from the vDSO's base.
-    pub(super) value_at: u64,
+    pub(super) value_offset: u64,
     /// The symbol's `st_value`: the function's offset from the vDSO's base.
     pub(super) value: u64,
     /// Size of the function in bytes.
@@ -36,7 +36,7 @@ impl Vdso {
         let fail = || format!("read the vDSO of process {pid}");
         let maps =
             std::fs::read_to_string(format!("/proc/{pid}/maps")).map_err(Error::system(fail()))?;
-        let range = mapping(&maps, "[vdso]").ok_or_else(|| {
+        let range = find_mapping(&maps, "[vdso]").ok_or_else(|| {
             Error::Unusable(format!(
                 "process {pid} has no vDSO: the kernel was started with `vdso=0`"
             ))
@@ -53,8 +53,8 @@ impl Vdso {
     }
 
     /// Finds a function by its unprefixed name, and checks that it is at least `size` bytes long.
-    pub(super) fn function(&self, name: &str, size: u64) -> Result<&Symbol> {
-        let symbol = self.symbols.iter().find(|symbol| symbol.plain() == name);
+    pub(super) fn find_function(&self, name: &str, size: u64) -> Result<&VdsoSymbol> {
+        let symbol = self.symbols.iter().find(|symbol| symbol.unprefixed_name() == name);
         let symbol = symbol.ok_or_else(|| {
             Error::Unusable(format!("this kernel's vDSO has no function `{name}`"))
         })?;
@@ -71,25 +71,25 @@ impl Vdso {
 
     fn parse(image: &[u8], base: u64) -> Option<Vdso> {
         const ELF64_LITTLE: [u8; 6] = [0x7f, b'E', b'L', b'F', 2, 1];
-        let image = Image(image);
+        let image = ElfImage(image);
         if image.0.get(..6)? != ELF64_LITTLE {
             return None;
         }
         let symbols = image.symbols()?;
         let syscall = image.0.windows(2).position(|pair| pair == [0x0f, 0x05])?;
-        Some(Vdso { base, symbols, syscall: base.wrapping_add(syscall as u64) })
+        Some(Vdso { base, symbols, syscall_address: base.wrapping_add(syscall as u64) })
     }
 }
 
-impl Symbol {
+impl VdsoSymbol {
     /// Returns the name without its `__vdso_` prefix.
-    pub(super) fn plain(&self) -> &str {
+    pub(super) fn unprefixed_name(&self) -> &str {
         self.name.strip_prefix("__vdso_").unwrap_or(&self.name)
     }
 }
 
 /// Returns the start and end address of the mapping called `name` in `/proc/PID/maps`.
-pub(super) fn mapping(maps: &str, name: &str) -> Option<(u64, u64)> {
+pub(super) fn find_mapping(maps: &str, name: &str) -> Option<(u64, u64)> {
     let line = maps.lines().find(|line| line.ends_with(name))?;
     let (first, last) = line.split(' ').next()?.split_once('-')?;
     let (first, last) = (u64::from_str_radix(first, 16).ok()?, u64::from_str_radix(last, 16).ok()?);
@@ -97,69 +97,70 @@ pub(super) fn mapping(maps: &str, name: &str) -> Option<(u64, u64)> {
 }
 
 /// The bytes of an ELF image. In the vDSO, addresses relative to the base equal file offsets.
-struct Image<'a>(&'a [u8]);
+struct ElfImage<'a>(&'a [u8]);
 
-impl Image<'_> {
-    fn bytes<const N: usize>(&self, at: u64) -> Option<[u8; N]> {
-        let at = usize::try_from(at).ok()?;
-        self.0.get(at..at.checked_add(N)?)?.try_into().ok()
+impl ElfImage<'_> {
+    fn read_bytes<const N: usize>(&self, offset: u64) -> Option<[u8; N]> {
+        let offset = usize::try_from(offset).ok()?;
+        self.0.get(offset..offset.checked_add(N)?)?.try_into().ok()
     }
 
-    fn u16(&self, at: u64) -> Option<u16> {
-        self.bytes(at).map(u16::from_le_bytes)
+    fn read_u16(&self, offset: u64) -> Option<u16> {
+        self.read_bytes(offset).map(u16::from_le_bytes)
     }
 
-    fn u32(&self, at: u64) -> Option<u32> {
-        self.bytes(at).map(u32::from_le_bytes)
+    fn read_u32(&self, offset: u64) -> Option<u32> {
+        self.read_bytes(offset).map(u32::from_le_bytes)
     }
 
-    fn u64(&self, at: u64) -> Option<u64> {
-        self.bytes(at).map(u64::from_le_bytes)
+    fn read_u64(&self, offset: u64) -> Option<u64> {
+        self.read_bytes(offset).map(u64::from_le_bytes)
     }
 
-    fn text(&self, at: u64) -> Option<String> {
-        let rest = self.0.get(usize::try_from(at).ok()?..)?;
+    fn read_c_string(&self, offset: u64) -> Option<String> {
+        let rest = self.0.get(usize::try_from(offset).ok()?..)?;
         let end = rest.iter().position(|byte| *byte == 0)?;
         Some(String::from_utf8_lossy(&rest[..end]).into_owned())
     }
 
     /// Returns the value of a tag in the dynamic section.
-    fn dynamic(&self, tag: u64) -> Option<u64> {
+    fn dynamic_entry(&self, tag: u64) -> Option<u64> {
         const PT_DYNAMIC: u32 = 2;
         let (headers, size, n) =
-            (self.u64(32)?, u64::from(self.u16(54)?), u64::from(self.u16(56)?));
+            (self.read_u64(32)?, u64::from(self.read_u16(54)?), u64::from(self.read_u16(56)?));
         let header = (0..n)
             .map(|number| headers.wrapping_add(number * size))
-            .find(|header| self.u32(*header) == Some(PT_DYNAMIC))?;
-        let (section, bytes) = (self.u64(header + 16)?, self.u64(header + 40)?);
+            .find(|header| self.read_u32(*header) == Some(PT_DYNAMIC))?;
+        let (section, bytes) = (self.read_u64(header + 16)?, self.read_u64(header + 40)?);
         let entry = (0..bytes / 16)
             .map(|number| section.wrapping_add(number * 16))
-            .find(|entry| self.u64(*entry) == Some(tag))?;
-        self.u64(entry + 8)
+            .find(|entry| self.read_u64(*entry) == Some(tag))?;
+        self.read_u64(entry + 8)
     }
 
     /// Returns all defined symbols in the dynamic symbol table.
-    fn symbols(&self) -> Option<Vec<Symbol>> {
+    fn symbols(&self) -> Option<Vec<VdsoSymbol>> {
         const DT_HASH: u64 = 4;
         const DT_STRTAB: u64 = 5;
         const DT_SYMTAB: u64 = 6;
         const ENTRY_BYTES: u64 = 24;
-        let (table, names) = (self.dynamic(DT_SYMTAB)?, self.dynamic(DT_STRTAB)?);
+        let (table, names) = (self.dynamic_entry(DT_SYMTAB)?, self.dynamic_entry(DT_STRTAB)?);
         // `DT_HASH` holds the symbol count. With only a GNU hash table, derive the count from the
         // string table, which directly follows the symbols.
-        let n = match self.dynamic(DT_HASH) {
-            Some(hash) => u64::from(self.u32(hash + 4)?),
+        let n = match self.dynamic_entry(DT_HASH) {
+            Some(hash) => u64::from(self.read_u32(hash + 4)?),
             None => names.checked_sub(table)? / ENTRY_BYTES,
         };
         let mut symbols = Vec::new();
         for entry in (0..n).map(|number| table.wrapping_add(number * ENTRY_BYTES)) {
-            let defined = self.u16(entry + 6)? != 0;
+            let defined = self.read_u16(entry + 6)? != 0;
             if defined {
-                symbols.push(Symbol {
-                    name: self.text(names.wrapping_add(u64::from(self.u32(entry)?)))?,
-                    value_at: entry + 8,
-                    value: self.u64(entry + 8)?,
-                    size: self.u64(entry + 16)?,
+                symbols.push(VdsoSymbol {
+                    name: self
+                        .read_c_string(names.wrapping_add(u64::from(self.read_u32(entry)?)))?,
+                    value_offset: entry + 8,
+                    value: self.read_u64(entry + 8)?,
+                    size: self.read_u64(entry + 16)?,
                 });
             }
         }
@@ -175,24 +176,24 @@ mod tests {
     fn finds_the_clock_functions_of_this_very_kernel() {
         let vdso = Vdso::read(std::process::id().cast_signed()).unwrap();
         for name in ["clock_gettime", "gettimeofday", "time"] {
-            let both: Vec<&Symbol> =
-                vdso.symbols.iter().filter(|symbol| symbol.plain() == name).collect();
+            let both: Vec<&VdsoSymbol> =
+                vdso.symbols.iter().filter(|symbol| symbol.unprefixed_name() == name).collect();
             assert_eq!(both.len(), 2, "{name} and its twin: {:?}", vdso.symbols);
             assert_eq!(both[0].value, both[1].value);
-            assert_eq!(vdso.function(name, 16).unwrap().value, both[0].value);
+            assert_eq!(vdso.find_function(name, 16).unwrap().value, both[0].value);
         }
-        let said = |name, size| vdso.function(name, size).unwrap_err().to_string();
+        let error_message = |name, size| vdso.find_function(name, size).unwrap_err().to_string();
         assert_eq!(
-            said("no_such_function", 1),
+            error_message("no_such_function", 1),
             "this kernel's vDSO has no function `no_such_function`"
         );
-        assert!(said("time", 4096).contains("but the jump instruction needs 4096"));
+        assert!(error_message("time", 4096).contains("but the jump instruction needs 4096"));
     }
 
     #[test]
-    fn no_prefix_and_no_rubbish_is_taken_for_a_vdso() {
+    fn truncated_or_corrupt_images_are_handled_safely() {
         let range =
-            mapping(&std::fs::read_to_string("/proc/self/maps").unwrap(), "[vdso]").unwrap();
+            find_mapping(&std::fs::read_to_string("/proc/self/maps").unwrap(), "[vdso]").unwrap();
         let mut image = vec![0; usize::try_from(range.1 - range.0).unwrap()];
         File::open("/proc/self/mem").unwrap().read_exact_at(&mut image, range.0).unwrap();
         assert!(Vdso::parse(&image, range.0).is_some());
@@ -212,8 +213,8 @@ mod tests {
     #[test]
     fn reads_a_line_of_the_kernels_maps() {
         let maps = "7ffd6000-7ffd8000 r--p 00000000 00:00 0    [vvar]\n7ffd8000-7ffda000 r-xp 00000000 00:00 0    [vdso]\n";
-        assert_eq!(mapping(maps, "[vdso]"), Some((0x7ffd_8000, 0x7ffd_a000)));
-        assert_eq!(mapping(maps, "[stack]"), None);
-        assert_eq!(mapping("8-7 x [vdso]", "[vdso]"), None);
+        assert_eq!(find_mapping(maps, "[vdso]"), Some((0x7ffd_8000, 0x7ffd_a000)));
+        assert_eq!(find_mapping(maps, "[stack]"), None);
+        assert_eq!(find_mapping("8-7 x [vdso]", "[vdso]"), None);
     }
 }

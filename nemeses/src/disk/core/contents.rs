@@ -7,23 +7,23 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use super::{Core, errno, mode_bits};
-use crate::disk::inode::{Kind, Owner, now};
-use crate::disk::names::{Ino, Step};
-use crate::disk::rules::Rules;
-use crate::disk::unsynced::Unsynced;
+use super::{CrashableFs, errno, mode_bits};
+use crate::disk::inode::{InodeKind, InodeOwner, now};
+use crate::disk::names::{FsJournalEntry, Ino};
+use crate::disk::rules::DurabilityRules;
+use crate::disk::unsynced::FileUndoLog;
 
 /// Size of one file's undo data above which the file is flushed, like the kernel's background
 /// writeback.
-const KEPT_BYTES_MAX: usize = 64 << 20;
+const UNDO_BYTES_MAX: usize = 64 << 20;
 
-const SET_GROUP: u16 = 0o2000;
+const SETGID_BIT: u16 = 0o2000;
 
-impl Core {
-    /// Opens a file or a directory; to be closed by [`Core::close`].
+impl CrashableFs {
+    /// Opens a file or a directory; to be closed by [`CrashableFs::close`].
     pub(in crate::disk) fn open_inode(&mut self, ino: Ino) -> io::Result<()> {
-        self.inode_mut(ino)?.open += 1;
-        let opened = self.bytes(ino).map(drop);
+        self.inode_mut(ino)?.n_handles += 1;
+        let opened = self.backing_file(ino).map(drop);
         if opened.is_err() {
             self.close(ino);
         }
@@ -33,29 +33,32 @@ impl Core {
     /// Closes one handle of `ino`, and releases the inode's resources if it was the last.
     pub(in crate::disk) fn close(&mut self, ino: Ino) {
         let Some(inode) = self.inodes.get_mut(&ino) else { return };
-        inode.open = inode.open.saturating_sub(1);
-        if inode.open > 0 {
+        inode.n_handles = inode.n_handles.saturating_sub(1);
+        if inode.n_handles > 0 {
             return;
         }
         inode.file = None;
-        if std::mem::take(&mut inode.truncated) && self.rules == Rules::Ext4Ordered {
+        if std::mem::take(&mut inode.truncated) && self.rules == DurabilityRules::Ext4Ordered {
             let sequence = self.next_sequence();
-            self.names.apply(Step { bytes_first: Some(ino), ..Step::edits(sequence, Vec::new()) });
+            self.names.apply(FsJournalEntry {
+                data_dependency: Some(ino),
+                ..FsJournalEntry::new(sequence, Vec::new())
+            });
         }
-        self.forget_unused(ino);
+        self.delete_if_unused(ino);
     }
 
     /// Returns the backing file of a regular file; `None` for other kinds of inode.
-    pub(in crate::disk) fn bytes(&mut self, ino: Ino) -> io::Result<Option<Arc<File>>> {
+    pub(in crate::disk) fn backing_file(&mut self, ino: Ino) -> io::Result<Option<Arc<File>>> {
         let inode = self.inodes.get_mut(&ino).ok_or_else(|| errno(libc::ENOENT))?;
-        if inode.kind != Kind::File {
+        if inode.kind != InodeKind::File {
             return Ok(None);
         }
         if let Some(file) = &inode.file {
             return Ok(Some(Arc::clone(file)));
         }
         let file = Arc::new(self.store.open(ino)?);
-        if inode.open > 0 {
+        if inode.n_handles > 0 {
             inode.file = Some(Arc::clone(&file));
         }
         Ok(Some(file))
@@ -65,33 +68,33 @@ impl Core {
         &mut self,
         ino: Ino,
         offset: u64,
-        into: &mut [u8],
+        buffer: &mut [u8],
     ) -> io::Result<usize> {
-        let file = self.bytes(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
+        let file = self.backing_file(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
         let inode = self.inode_mut(ino)?;
         if let Some(unsynced) = &mut inode.unsynced {
-            for (at, bytes) in unsynced.evict_dropped(offset, into.len() as u64, inode.length) {
+            for (at, bytes) in unsynced.evict_dropped(offset, buffer.len() as u64, inode.length) {
                 file.write_all_at(&bytes, at)?;
             }
         }
-        fill(&file, offset, into)
+        read_full_at(&file, offset, buffer)
     }
 
     pub(in crate::disk) fn write(&mut self, ino: Ino, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let file = self.prepare_write(ino, offset, bytes.len() as u64)?;
         file.write_all_at(bytes, offset)?;
-        self.wrote(ino, offset + bytes.len() as u64)
+        self.finish_write(ino, offset + bytes.len() as u64)
     }
 
     fn prepare_write(&mut self, ino: Ino, offset: u64, count: u64) -> io::Result<Arc<File>> {
-        let file = self.bytes(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
+        let file = self.backing_file(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
-        inode.touched = sequence;
-        let unsynced = inode.unsynced.get_or_insert_with(|| Unsynced::new(inode.length));
+        inode.last_change = sequence;
+        let unsynced = inode.unsynced.get_or_insert_with(|| FileUndoLog::new(inode.length));
         if count > 0
             && unsynced.before_write(&file, offset, count, sequence)? > 0
-            && unsynced.kept_bytes() > KEPT_BYTES_MAX
+            && unsynced.undo_bytes() > UNDO_BYTES_MAX
         {
             self.write_back(ino)?;
             return self.prepare_write(ino, offset, count);
@@ -101,13 +104,13 @@ impl Core {
 
     /// Flushes a file without a sync, as the kernel does when too much data is dirty.
     fn write_back(&mut self, ino: Ino) -> io::Result<()> {
-        if self.rules == Rules::Ext4Ordered {
+        if self.rules == DurabilityRules::Ext4Ordered {
             self.commit_journal()?;
         }
-        self.commit_bytes(ino)
+        self.commit_data(ino)
     }
 
-    fn wrote(&mut self, ino: Ino, end: u64) -> io::Result<()> {
+    fn finish_write(&mut self, ino: Ino, end: u64) -> io::Result<()> {
         let inode = self.inode_mut(ino)?;
         inode.length = inode.length.max(end);
         inode.modified = now();
@@ -117,22 +120,22 @@ impl Core {
 
     /// Truncates or extends a file to `to` bytes.
     pub(in crate::disk) fn resize(&mut self, ino: Ino, to: u64) -> io::Result<()> {
-        let file = self.bytes(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
+        let file = self.backing_file(ino)?.ok_or_else(|| errno(libc::EINVAL))?;
         let from = self.inode(ino)?.length;
         if to == from {
             return Ok(());
         }
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
-        inode.touched = sequence;
-        let unsynced = inode.unsynced.get_or_insert_with(|| Unsynced::new(from));
+        inode.last_change = sequence;
+        let unsynced = inode.unsynced.get_or_insert_with(|| FileUndoLog::new(from));
         unsynced.before_resize(&file, from, to, sequence)?;
         file.set_len(to)?;
         inode.length = to;
         inode.truncated |= to == 0;
         inode.modified = now();
         inode.changed = inode.modified;
-        self.note_in_journal(sequence);
+        self.journal_metadata_change(sequence);
         Ok(())
     }
 
@@ -176,23 +179,28 @@ impl Core {
         let inode = self.inode_mut(ino)?;
         inode.before_metadata_change(sequence);
         inode.mode = mode_bits(mode);
-        if inode.kind == Kind::File {
+        if inode.kind == InodeKind::File {
             let mode = inode.mode;
             self.store.set_mode(ino, mode)?;
         }
-        self.note_in_journal(sequence);
+        self.journal_metadata_change(sequence);
         Ok(())
     }
 
     /// Sets the owner of a new inode. In a set-group-ID directory it inherits the directory's
     /// group, and a subdirectory inherits the bit too (inode(7)).
-    pub(in crate::disk) fn give(&mut self, ino: Ino, dir: Ino, owner: Owner) -> io::Result<()> {
-        let above = self.inode(dir)?;
-        let group = (above.mode & SET_GROUP != 0).then_some(above.owner.gid);
+    pub(in crate::disk) fn init_owner(
+        &mut self,
+        ino: Ino,
+        dir: Ino,
+        owner: InodeOwner,
+    ) -> io::Result<()> {
+        let parent = self.inode(dir)?;
+        let group = (parent.mode & SETGID_BIT != 0).then_some(parent.owner.gid);
         let inode = self.inode_mut(ino)?;
-        inode.owner = Owner { gid: group.unwrap_or(owner.gid), ..owner };
+        inode.owner = InodeOwner { gid: group.unwrap_or(owner.gid), ..owner };
         if group.is_some() && inode.is_directory() {
-            inode.mode |= SET_GROUP;
+            inode.mode |= SETGID_BIT;
         }
         Ok(())
     }
@@ -205,7 +213,7 @@ impl Core {
         gid: Option<u32>,
     ) -> io::Result<()> {
         let owner = &mut self.inode_mut(ino)?.owner;
-        *owner = Owner { uid: uid.unwrap_or(owner.uid), gid: gid.unwrap_or(owner.gid) };
+        *owner = InodeOwner { uid: uid.unwrap_or(owner.uid), gid: gid.unwrap_or(owner.gid) };
         Ok(())
     }
 
@@ -219,7 +227,7 @@ impl Core {
     ) -> io::Result<()> {
         let sequence = self.next_sequence();
         let inode = self.inode_mut(ino)?;
-        inode.touched = sequence;
+        inode.last_change = sequence;
         inode.accessed = accessed.unwrap_or(inode.accessed);
         inode.modified = modified.unwrap_or(inode.modified);
         Ok(())
@@ -227,10 +235,14 @@ impl Core {
 }
 
 /// Reads until `buffer` is full or the file ends, and returns the number of bytes read.
-pub(in crate::disk) fn fill(file: &File, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+pub(in crate::disk) fn read_full_at(
+    file: &File,
+    offset: u64,
+    buffer: &mut [u8],
+) -> io::Result<usize> {
     let mut filled = 0;
-    while filled < into.len() {
-        match file.read_at(&mut into[filled..], offset + filled as u64)? {
+    while filled < buffer.len() {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64)? {
             0 => break,
             count => filled += count,
         }

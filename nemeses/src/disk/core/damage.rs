@@ -13,20 +13,20 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
 
-use super::Core;
-use super::contents::fill;
-use crate::disk::inode::Kind;
+use super::CrashableFs;
+use super::contents::read_full_at;
+use crate::disk::fault_state::BitRot;
+use crate::disk::inode::InodeKind;
 use crate::disk::names::{Ino, ROOT};
-use crate::disk::trouble::Rot;
-use crate::disk::unsynced::{SECTOR, Unsynced};
+use crate::disk::unsynced::{FileUndoLog, SECTOR_BYTES};
 
 /// Number of random sectors to try before settling for an all-zero sector, or giving up.
-const DRAWS_MAX: u32 = 1_000;
+const SAMPLES_MAX: u32 = 1_000;
 
 /// The location of a bit flipped by a bit-rot fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Flip {
+pub struct BitFlip {
     /// Path of the file, relative to the mount point.
     pub file: PathBuf,
     /// Byte offset within the file.
@@ -37,48 +37,51 @@ pub struct Flip {
 
 /// A byte range of a file that must be invalidated in the kernel's page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::disk) struct Stale {
+pub(in crate::disk) struct StaleRange {
     pub(in crate::disk) ino: Ino,
     pub(in crate::disk) offset: u64,
     pub(in crate::disk) count: u64,
 }
 
 /// A write request that is to be misdirected.
-pub(in crate::disk) struct Astray<'a> {
+pub(in crate::disk) struct MisdirectedWrite<'a> {
     pub(in crate::disk) ino: Ino,
     pub(in crate::disk) offset: u64,
     pub(in crate::disk) bytes: &'a [u8],
 }
 
-impl Core {
+impl CrashableFs {
     /// Flips `rot.flips` random bits of durable data, if there is any. The file `spared` is
     /// corrupted only if `rot` names it.
-    pub(in crate::disk) fn rot(
+    pub(in crate::disk) fn flip_bits(
         &mut self,
-        rot: &Rot,
+        rot: &BitRot,
         spared: &Path,
-    ) -> io::Result<(Vec<Flip>, Vec<Stale>)> {
+    ) -> io::Result<(Vec<BitFlip>, Vec<StaleRange>)> {
         let mut rng = ChaCha8Rng::seed_from_u64(rot.seed);
         let files: Vec<(PathBuf, Ino)> = match &rot.file {
-            Some(wanted) => {
-                self.files().into_iter().filter(|(path, _)| path == Path::new(wanted)).collect()
-            }
-            None => self.files().into_iter().filter(|(path, _)| path != spared).collect(),
+            Some(wanted) => self
+                .nonempty_files()
+                .into_iter()
+                .filter(|(path, _)| path == Path::new(wanted))
+                .collect(),
+            None => self.nonempty_files().into_iter().filter(|(path, _)| path != spared).collect(),
         };
         let (mut flips, mut stale) = (Vec::new(), Vec::new());
         for _ in 0..rot.flips {
-            let Some((place, sector)) = self.draw_sector(&files, 1, &mut rng)? else {
+            let Some((file_index, sector)) = self.sample_durable_sector(&files, 1, &mut rng)?
+            else {
                 break;
             };
-            let (path, ino) = &files[place];
-            let count = SECTOR.min(self.durable_length(*ino) - sector);
+            let (path, ino) = &files[file_index];
+            let count = SECTOR_BYTES.min(self.durable_length(*ino) - sector);
             let (offset, bit) = (sector + rng.random_range(0..count), rng.random_range(0..8u8));
             let file = self.store.open(*ino)?;
             let mut byte = [0];
             file.read_exact_at(&mut byte, offset)?;
             file.write_all_at(&[byte[0] ^ (1 << bit)], offset)?;
-            flips.push(Flip { file: path.clone(), offset, bit });
-            stale.push(Stale { ino: *ino, offset, count: 1 });
+            flips.push(BitFlip { file: path.clone(), offset, bit });
+            stale.push(StaleRange { ino: *ino, offset, count: 1 });
         }
         Ok((flips, stale))
     }
@@ -88,23 +91,24 @@ impl Core {
     /// without writing, if no other location exists.
     pub(in crate::disk) fn misdirect(
         &mut self,
-        write: &Astray<'_>,
+        write: &MisdirectedWrite<'_>,
         spared: &Path,
         seed: u64,
-    ) -> io::Result<Option<[Stale; 2]>> {
+    ) -> io::Result<Option<[StaleRange; 2]>> {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let mut files = self.files();
+        let mut files = self.nonempty_files();
         let is_spared = files.iter().any(|(path, ino)| path == spared && *ino == write.ino);
         files.retain(|(path, _)| (path == spared) == is_spared);
         let count = write.bytes.len() as u64;
         let overlaps = |ino: Ino, at: u64| {
             ino == write.ino && at < write.offset + count && write.offset < at + count
         };
-        for _ in 0..DRAWS_MAX {
-            let Some((place, sector)) = self.draw_sector(&files, count, &mut rng)? else {
+        for _ in 0..SAMPLES_MAX {
+            let Some((file_index, sector)) = self.sample_durable_sector(&files, count, &mut rng)?
+            else {
                 return Ok(None);
             };
-            let ino = files[place].1;
+            let ino = files[file_index].1;
             if overlaps(ino, sector) {
                 continue;
             }
@@ -112,22 +116,22 @@ impl Core {
             if write.offset + count > self.inode(write.ino)?.length {
                 self.resize(write.ino, write.offset + count)?;
             }
-            let stale = |ino, offset| Stale { ino, offset, count };
+            let stale = |ino, offset| StaleRange { ino, offset, count };
             return Ok(Some([stale(ino, sector), stale(write.ino, write.offset)]));
         }
         Ok(None)
     }
 
     /// Returns all linked, non-empty regular files, sorted by path.
-    pub(super) fn files(&self) -> Vec<(PathBuf, Ino)> {
+    pub(super) fn nonempty_files(&self) -> Vec<(PathBuf, Ino)> {
         let mut files = Vec::new();
-        let mut folders = vec![(PathBuf::new(), ROOT)];
-        while let Some((at, dir)) = folders.pop() {
+        let mut pending = vec![(PathBuf::new(), ROOT)];
+        while let Some((at, dir)) = pending.pop() {
             for (name, ino) in self.names.entries(dir).into_iter().flatten() {
                 let path = at.join(name);
                 match self.inodes.get(ino).map(|inode| (&inode.kind, inode.length)) {
-                    Some((Kind::Directory, _)) => folders.push((path, *ino)),
-                    Some((Kind::File, 1..)) => files.push((path, *ino)),
+                    Some((InodeKind::Directory, _)) => pending.push((path, *ino)),
+                    Some((InodeKind::File, 1..)) => files.push((path, *ino)),
                     _ => {}
                 }
             }
@@ -138,41 +142,41 @@ impl Core {
 
     /// Picks a random sector from which `count` bytes are durable, preferring one that is not all
     /// zeros. Returns the index into `files` and the byte offset.
-    fn draw_sector(
+    fn sample_durable_sector(
         &self,
         files: &[(PathBuf, Ino)],
         count: u64,
         rng: &mut ChaCha8Rng,
     ) -> io::Result<Option<(usize, u64)>> {
         let lengths: Vec<u64> = files.iter().map(|(_, ino)| self.durable_length(*ino)).collect();
-        let sectors = |length: &u64| (length + SECTOR).saturating_sub(count) / SECTOR;
+        let sectors = |length: &u64| (length + SECTOR_BYTES).saturating_sub(count) / SECTOR_BYTES;
         let n_sectors: Vec<u64> = lengths.iter().map(sectors).collect();
         let total: u64 = n_sectors.iter().sum();
         let mut without_data = None;
-        for _ in 0..if total == 0 { 0 } else { DRAWS_MAX } {
+        for _ in 0..if total == 0 { 0 } else { SAMPLES_MAX } {
             let mut at = rng.random_range(0..total);
-            let place = n_sectors
+            let file_index = n_sectors
                 .iter()
                 .position(|n| at.checked_sub(*n).map(|rest| at = rest).is_none())
                 .expect("it is one of them");
-            let (ino, offset) = (files[place].1, at * SECTOR);
-            let is_durable = |unsynced: &Unsynced| unsynced.is_clean(offset, count);
+            let (ino, offset) = (files[file_index].1, at * SECTOR_BYTES);
+            let is_durable = |unsynced: &FileUndoLog| unsynced.is_clean(offset, count);
             if !self.inode(ino)?.unsynced.as_ref().is_none_or(is_durable) {
                 continue;
             }
-            let mut bytes = vec![0; usize::try_from(SECTOR).expect("512")];
-            fill(&self.store.open(ino)?, offset, &mut bytes)?;
+            let mut bytes = vec![0; usize::try_from(SECTOR_BYTES).expect("512")];
+            read_full_at(&self.store.open(ino)?, offset, &mut bytes)?;
             if bytes.iter().any(|byte| *byte != 0) {
-                return Ok(Some((place, offset)));
+                return Ok(Some((file_index, offset)));
             }
-            without_data = without_data.or(Some((place, offset)));
+            without_data = without_data.or(Some((file_index, offset)));
         }
         Ok(without_data)
     }
 
     fn durable_length(&self, ino: Ino) -> u64 {
         let Some(inode) = self.inodes.get(&ino) else { return 0 };
-        let durable = inode.unsynced.as_ref().map(Unsynced::durable_length);
+        let durable = inode.unsynced.as_ref().map(FileUndoLog::durable_length);
         durable.unwrap_or(inode.length).min(inode.length)
     }
 }

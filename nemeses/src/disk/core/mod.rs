@@ -17,8 +17,8 @@ mod naming;
 mod power;
 mod xattrs;
 
-pub use self::damage::Flip;
-pub(in crate::disk) use self::damage::{Astray, Stale};
+pub use self::damage::BitFlip;
+pub(in crate::disk) use self::damage::{MisdirectedWrite, StaleRange};
 pub use self::power::LostFile;
 
 use std::collections::BTreeMap;
@@ -27,14 +27,14 @@ use std::io;
 use std::os::unix::fs::{DirEntryExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::disk::inode::{Inode, Kind, now};
-use crate::disk::names::{Edit, Ino, Names, ROOT, Slot, Step};
-use crate::disk::rules::Rules;
-use crate::disk::store::Store;
+use crate::disk::inode::{Inode, InodeKind, now};
+use crate::disk::names::{DirEdit, DirSlot, DirectoryTree, FsJournalEntry, Ino, ROOT};
+use crate::disk::rules::DurabilityRules;
+use crate::disk::store::BackingStore;
 use crate::ordered::Gather;
 
 /// Block size in bytes, the unit in which disk space is counted.
-pub(in crate::disk) const BLOCK: u64 = 4_096;
+pub(in crate::disk) const BLOCK_BYTES: u64 = 4_096;
 /// Journal length above which directory changes are committed, like the kernel's background
 /// writeback.
 const JOURNAL_STEPS_MAX: usize = 8_192;
@@ -42,7 +42,7 @@ const JOURNAL_STEPS_MAX: usize = 8_192;
 /// Counts of the unsynced changes that a power cut discarded or kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Lost {
+pub struct PowerCutLoss {
     /// Number of unsynced 512-byte sectors that were lost.
     pub sectors: u64,
     /// Number of directory changes (creations, removals, renames) that were lost.
@@ -53,19 +53,19 @@ pub struct Lost {
 
 /// A file system that tracks unsynced changes, so that it can simulate a power cut.
 #[derive(Debug)]
-pub(in crate::disk) struct Core {
-    store: Store,
-    rules: Rules,
-    names: Names,
+pub(in crate::disk) struct CrashableFs {
+    store: BackingStore,
+    rules: DurabilityRules,
+    names: DirectoryTree,
     inodes: BTreeMap<Ino, Inode>,
     /// The parent directory and name of each directory.
-    parents: BTreeMap<Ino, Slot>,
+    parents: BTreeMap<Ino, DirSlot>,
     next_ino: Ino,
     sequence: u64,
     /// The last sequence number that the ordered journal has made durable.
     committed: u64,
     /// Whether syncs report success without making anything durable.
-    pub(in crate::disk) lies: bool,
+    pub(in crate::disk) ignores_syncs: bool,
     /// The node's files that the last power cut changed.
     pub(in crate::disk) lost_files: Vec<LostFile>,
 }
@@ -75,22 +75,25 @@ pub(in crate::disk) fn errno(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
 }
 
-impl Core {
+impl CrashableFs {
     /// Opens a file system on `store`, importing the files in its mirror as the initial durable
     /// state.
-    pub(in crate::disk) fn open(store: Store, rules: Rules) -> io::Result<Core> {
-        let mut root = Inode::new(Kind::Directory, 0o755);
+    pub(in crate::disk) fn open(
+        store: BackingStore,
+        rules: DurabilityRules,
+    ) -> io::Result<CrashableFs> {
+        let mut root = Inode::new(InodeKind::Directory, 0o755);
         root.mode = mode_bits(store.mirror().metadata()?.permissions().mode());
-        let mut core = Core {
+        let mut core = CrashableFs {
             store,
             rules,
-            names: Names::new(),
+            names: DirectoryTree::new(),
             inodes: BTreeMap::from([(ROOT, root)]),
             parents: BTreeMap::new(),
             next_ino: ROOT + 1,
             sequence: 0,
             committed: 0,
-            lies: false,
+            ignores_syncs: false,
             lost_files: Vec::new(),
         };
         core.import(ROOT, Path::new(""), &mut BTreeMap::new())?;
@@ -102,7 +105,7 @@ impl Core {
             std::fs::read_dir(self.store.mirror().join(at))?.collect::<io::Result<Vec<_>>>()?;
         entries.sort_by_key(std::fs::DirEntry::file_name);
         for entry in entries {
-            let (path, slot) = (at.join(entry.file_name()), Slot::new(dir, &entry.file_name()));
+            let (path, slot) = (at.join(entry.file_name()), DirSlot::new(dir, &entry.file_name()));
             if let Some(&known) = seen.get(&entry.ino()) {
                 self.names.import(&slot, known);
                 self.inode_mut(known)?.links += 1;
@@ -110,21 +113,23 @@ impl Core {
             }
             let data = entry.metadata()?;
             let kind = match data.file_type() {
-                kind if kind.is_dir() => Kind::Directory,
-                kind if kind.is_symlink() => Kind::Link(std::fs::read_link(entry.path())?.into()),
-                kind if kind.is_file() => Kind::File,
+                kind if kind.is_dir() => InodeKind::Directory,
+                kind if kind.is_symlink() => {
+                    InodeKind::Symlink(std::fs::read_link(entry.path())?.into())
+                }
+                kind if kind.is_file() => InodeKind::File,
                 _ => continue,
             };
-            let ino = self.enter(Inode::new(kind.clone(), mode_bits(data.mode())));
+            let ino = self.insert_inode(Inode::new(kind.clone(), mode_bits(data.mode())));
             seen.insert(entry.ino(), ino);
             self.names.import(&slot, ino);
             match kind {
-                Kind::Directory => {
+                InodeKind::Directory => {
                     self.names.add_directory(ino);
                     self.parents.insert(ino, slot);
                     self.import(ino, &path, seen)?;
                 }
-                Kind::File => {
+                InodeKind::File => {
                     self.inode_mut(ino)?.length = data.len();
                     self.store.adopt(ino, &path)?;
                 }
@@ -139,14 +144,14 @@ impl Core {
     }
 
     /// Returns the `statvfs` figures of the backing file system.
-    pub(in crate::disk) fn room(&self) -> io::Result<rustix::fs::StatVfs> {
+    pub(in crate::disk) fn backing_statvfs(&self) -> io::Result<rustix::fs::StatVfs> {
         Ok(rustix::fs::statvfs(self.store.mirror())?)
     }
 
     /// Returns the space that files and inodes occupy, rounded up to whole blocks.
     pub(in crate::disk) fn used_bytes(&self) -> u64 {
-        let blocks = self.inodes.values().map(|inode| 1 + inode.length.div_ceil(BLOCK));
-        blocks.sum::<u64>() * BLOCK
+        let blocks = self.inodes.values().map(|inode| 1 + inode.length.div_ceil(BLOCK_BYTES));
+        blocks.sum::<u64>() * BLOCK_BYTES
     }
 
     fn inode_mut(&mut self, ino: Ino) -> io::Result<&mut Inode> {
@@ -167,12 +172,12 @@ impl Core {
 
     /// Returns the paths of all open files, including memory-mapped ones.
     pub(in crate::disk) fn open_files(&self) -> Vec<PathBuf> {
-        let (mut found, mut left) = (Vec::new(), vec![(ROOT, PathBuf::new())]);
-        while let Some((dir, at)) = left.pop() {
+        let (mut found, mut pending) = (Vec::new(), vec![(ROOT, PathBuf::new())]);
+        while let Some((dir, at)) = pending.pop() {
             for (name, ino) in self.names.entries(dir).into_iter().flatten() {
                 match self.inodes.get(ino) {
-                    Some(inode) if inode.is_directory() => left.push((*ino, at.join(name))),
-                    Some(inode) if inode.kind == Kind::File && inode.open > 0 => {
+                    Some(inode) if inode.is_directory() => pending.push((*ino, at.join(name))),
+                    Some(inode) if inode.kind == InodeKind::File && inode.n_handles > 0 => {
                         found.push(at.join(name));
                     }
                     _ => {}
@@ -188,14 +193,14 @@ impl Core {
         if ino == ROOT {
             return Some(PathBuf::from("."));
         }
-        let mut left = vec![(ROOT, PathBuf::new())];
-        while let Some((dir, at)) = left.pop() {
+        let mut pending = vec![(ROOT, PathBuf::new())];
+        while let Some((dir, at)) = pending.pop() {
             for (name, child) in self.names.entries(dir).into_iter().flatten() {
                 if *child == ino {
                     return Some(at.join(name));
                 }
                 if self.inodes.get(child).is_some_and(Inode::is_directory) {
-                    left.push((*child, at.join(name)));
+                    pending.push((*child, at.join(name)));
                 }
             }
         }
@@ -203,7 +208,7 @@ impl Core {
     }
 
     /// Returns an inode's link count. For a directory, that is 2 plus its number of subdirectories.
-    pub(in crate::disk) fn links(&self, ino: Ino) -> u32 {
+    pub(in crate::disk) fn link_count(&self, ino: Ino) -> u32 {
         match self.names.entries(ino) {
             None => self.inodes.get(&ino).map_or(0, |inode| inode.links),
             Some(entries) => {
@@ -214,21 +219,21 @@ impl Core {
         }
     }
 
-    fn enter(&mut self, inode: Inode) -> Ino {
+    fn insert_inode(&mut self, inode: Inode) -> Ino {
         let ino = self.next_ino;
         self.next_ino += 1;
         self.inodes.insert(ino, inode);
         ino
     }
 
-    fn step(
+    fn apply_journal_entry(
         &mut self,
-        edits: Vec<Edit>,
+        edits: Vec<DirEdit>,
         moves_directory: bool,
-        bytes_first: Option<Ino>,
+        data_dependency: Option<Ino>,
     ) -> io::Result<()> {
         let sequence = self.next_sequence();
-        self.names.apply(Step { sequence, edits, moves_directory, bytes_first });
+        self.names.apply(FsJournalEntry { sequence, edits, moves_directory, data_dependency });
         if self.names.journal().len() <= JOURNAL_STEPS_MAX {
             return Ok(());
         }
@@ -247,25 +252,27 @@ impl Core {
         }
     }
 
-    fn forget_steps(&mut self, done: &[Step]) {
-        let mentioned = done.iter().flat_map(|step| &step.edits).filter_map(|edit| edit.before);
+    fn release_committed_inodes(&mut self, committed: &[FsJournalEntry]) {
+        let mentioned =
+            committed.iter().flat_map(|step| &step.edits).filter_map(|edit| edit.before);
         for ino in mentioned {
-            self.forget_unused(ino);
+            self.delete_if_unused(ino);
         }
     }
 
     /// Deletes the inode if no link, open handle or journal entry refers to it.
-    fn forget_unused(&mut self, ino: Ino) {
-        let unused = self.inodes.get(&ino).is_some_and(|inode| inode.links == 0 && inode.open == 0);
-        if unused && !self.names.is_mentioned(ino) {
-            self.names.forget_directory(ino);
+    fn delete_if_unused(&mut self, ino: Ino) {
+        let unused =
+            self.inodes.get(&ino).is_some_and(|inode| inode.links == 0 && inode.n_handles == 0);
+        if unused && !self.names.is_in_journal(ino) {
+            self.names.remove_directory(ino);
             self.delete(ino);
         }
     }
 
     fn delete(&mut self, ino: Ino) {
         self.parents.remove(&ino);
-        if self.inodes.remove(&ino).is_some_and(|inode| inode.kind == Kind::File) {
+        if self.inodes.remove(&ino).is_some_and(|inode| inode.kind == InodeKind::File) {
             // Ignore errors: a leftover file is removed with the run directory.
             let _ = self.store.delete(ino);
         }
@@ -278,7 +285,9 @@ fn mode_bits(mode: u32) -> u16 {
 
 /// Maps each file that a journal entry depends on to the last such entry's sequence number. The
 /// file's earlier writes must reach the disk before that entry.
-fn bytes_first<'a>(steps: impl IntoIterator<Item = &'a Step>) -> BTreeMap<Ino, u64> {
-    let waiting = steps.into_iter().filter_map(|step| Some((step.bytes_first?, step.sequence)));
+fn data_dependencies<'a>(
+    steps: impl IntoIterator<Item = &'a FsJournalEntry>,
+) -> BTreeMap<Ino, u64> {
+    let waiting = steps.into_iter().filter_map(|step| Some((step.data_dependency?, step.sequence)));
     waiting.gather()
 }

@@ -6,63 +6,71 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::{Core, errno, mode_bits};
-use crate::disk::inode::{Inode, Kind};
-use crate::disk::names::{Edit, Ino, ROOT, Slot};
+use super::{CrashableFs, errno, mode_bits};
+use crate::disk::inode::{Inode, InodeKind};
+use crate::disk::names::{DirEdit, DirSlot, Ino, ROOT};
 
-impl Core {
+impl CrashableFs {
     /// Creates an inode of the given kind and links it into `dir` as `name`.
     pub(in crate::disk) fn create(
         &mut self,
         dir: Ino,
         name: &OsStr,
-        kind: Kind,
+        kind: InodeKind,
         mode: u32,
     ) -> io::Result<Ino> {
-        let slot = self.free_slot(dir, name)?;
-        let ino = self.enter(Inode::new(kind.clone(), mode_bits(mode)));
-        let at = self.path(&slot)?;
+        let slot = self.vacant_entry(dir, name)?;
+        let ino = self.insert_inode(Inode::new(kind.clone(), mode_bits(mode)));
+        let at = self.mirror_path(&slot)?;
         let made = match &kind {
-            Kind::File => self
+            InodeKind::File => self
                 .store
                 .create(ino)
                 .and_then(|_| self.store.set_mode(ino, mode_bits(mode)))
-                .and_then(|()| self.store.show_file(ino, &at)),
-            Kind::Directory => self.store.show_directory(&at),
-            Kind::Link(target) => self.store.show_link(Path::new(target), &at),
-            Kind::Special(_) => Ok(()),
+                .and_then(|()| self.store.mirror_file(ino, &at)),
+            InodeKind::Directory => self.store.mirror_directory(&at),
+            InodeKind::Symlink(target) => self.store.mirror_symlink(Path::new(target), &at),
+            InodeKind::Special(_) => Ok(()),
         };
         if let Err(error) = made {
             self.inodes.remove(&ino);
             return Err(error);
         }
-        if kind == Kind::Directory {
+        if kind == InodeKind::Directory {
             self.names.add_directory(ino);
             self.parents.insert(ino, slot.clone());
         }
-        self.step(vec![Edit { slot, before: None, after: Some(ino) }], false, None)?;
+        self.apply_journal_entry(
+            vec![DirEdit { slot, before: None, after: Some(ino) }],
+            false,
+            None,
+        )?;
         self.touch(dir);
         Ok(ino)
     }
 
     /// Creates an unnamed file (`O_TMPFILE`). The caller must open it immediately.
     pub(in crate::disk) fn create_unnamed(&mut self, mode: u32) -> io::Result<Ino> {
-        let inode = Inode { links: 0, ..Inode::new(Kind::File, mode_bits(mode)) };
-        let ino = self.enter(inode);
+        let inode = Inode { links: 0, ..Inode::new(InodeKind::File, mode_bits(mode)) };
+        let ino = self.insert_inode(inode);
         self.store.create(ino).inspect_err(|_| drop(self.inodes.remove(&ino)))?;
         Ok(ino)
     }
 
     /// Creates a hard link to a regular file.
     pub(in crate::disk) fn link(&mut self, ino: Ino, dir: Ino, name: &OsStr) -> io::Result<()> {
-        let slot = self.free_slot(dir, name)?;
-        if self.inode(ino)?.kind != Kind::File {
+        let slot = self.vacant_entry(dir, name)?;
+        if self.inode(ino)?.kind != InodeKind::File {
             return Err(errno(libc::EPERM));
         }
-        self.store.show_file(ino, &self.path(&slot)?)?;
-        self.step(vec![Edit { slot, before: None, after: Some(ino) }], false, None)?;
+        self.store.mirror_file(ino, &self.mirror_path(&slot)?)?;
+        self.apply_journal_entry(
+            vec![DirEdit { slot, before: None, after: Some(ino) }],
+            false,
+            None,
+        )?;
         let inode = self.inode_mut(ino)?;
-        (inode.links, inode.named) = (inode.links + 1, Instant::now());
+        (inode.links, inode.linked_at) = (inode.links + 1, Instant::now());
         self.touch(dir);
         Ok(())
     }
@@ -76,15 +84,19 @@ impl Core {
         is_directory: bool,
     ) -> io::Result<()> {
         let ino = self.lookup(dir, name)?;
-        self.may_go(ino, is_directory)?;
-        let slot = Slot::new(dir, name);
-        if self.is_shown(ino)? {
-            self.store.hide(&self.path(&slot)?, is_directory)?;
+        self.check_removable(ino, is_directory)?;
+        let slot = DirSlot::new(dir, name);
+        if self.is_mirrored(ino)? {
+            self.store.remove_from_mirror(&self.mirror_path(&slot)?, is_directory)?;
         }
-        self.step(vec![Edit { slot, before: Some(ino), after: None }], false, None)?;
+        self.apply_journal_entry(
+            vec![DirEdit { slot, before: Some(ino), after: None }],
+            false,
+            None,
+        )?;
         self.inode_mut(ino)?.links -= 1;
         self.touch(dir);
-        self.forget_unused(ino);
+        self.delete_if_unused(ino);
         Ok(())
     }
 
@@ -103,18 +115,20 @@ impl Core {
         if replaced == Some(ino) {
             return Ok(()); // two names of one file: rename(2) does nothing
         }
-        let (from, to) = (Slot::new(from.0, from.1), Slot::new(to.0, to.1));
+        let (from, to) = (DirSlot::new(from.0, from.1), DirSlot::new(to.0, to.1));
         let is_directory = self.inode(ino)?.is_directory();
         if let Some(old) = replaced {
-            self.may_go(old, is_directory)?;
+            self.check_removable(old, is_directory)?;
         }
-        if is_directory && self.is_below(to.dir, ino) {
+        if is_directory && self.is_within(to.dir, ino) {
             return Err(errno(libc::EINVAL));
         }
-        match (self.is_shown(ino)?, replaced) {
-            (true, _) => self.store.move_shown(&self.path(&from)?, &self.path(&to)?)?,
-            (false, Some(old)) if self.is_shown(old)? => {
-                self.store.hide(&self.path(&to)?, false)?
+        match (self.is_mirrored(ino)?, replaced) {
+            (true, _) => {
+                self.store.rename_in_mirror(&self.mirror_path(&from)?, &self.mirror_path(&to)?)?
+            }
+            (false, Some(old)) if self.is_mirrored(old)? => {
+                self.store.remove_from_mirror(&self.mirror_path(&to)?, false)?
             }
             (false, _) => {}
         }
@@ -122,14 +136,14 @@ impl Core {
             self.parents.insert(ino, to.clone());
         }
         let edits = vec![
-            Edit { slot: from.clone(), before: Some(ino), after: None },
-            Edit { slot: to.clone(), before: replaced, after: Some(ino) },
+            DirEdit { slot: from.clone(), before: Some(ino), after: None },
+            DirEdit { slot: to.clone(), before: replaced, after: Some(ino) },
         ];
-        self.step(edits, is_directory, replaced.map(|_| ino))?;
-        self.inode_mut(ino)?.named = Instant::now();
+        self.apply_journal_entry(edits, is_directory, replaced.map(|_| ino))?;
+        self.inode_mut(ino)?.linked_at = Instant::now();
         if let Some(old) = replaced {
             self.inode_mut(old)?.links -= 1;
-            self.forget_unused(old);
+            self.delete_if_unused(old);
         }
         self.touch(from.dir);
         self.touch(to.dir);
@@ -143,19 +157,19 @@ impl Core {
         other: (Ino, &OsStr),
     ) -> io::Result<()> {
         let (a, b) = (self.lookup(one.0, one.1)?, self.lookup(other.0, other.1)?);
-        let (one, other) = (Slot::new(one.0, one.1), Slot::new(other.0, other.1));
+        let (one, other) = (DirSlot::new(one.0, one.1), DirSlot::new(other.0, other.1));
         let into_itself =
-            |ino: Ino, dir: Ino| self.parents.contains_key(&ino) && self.is_below(dir, ino);
+            |ino: Ino, dir: Ino| self.parents.contains_key(&ino) && self.is_within(dir, ino);
         if into_itself(a, other.dir)
             || into_itself(b, one.dir)
-            || !self.is_shown(a)?
-            || !self.is_shown(b)?
+            || !self.is_mirrored(a)?
+            || !self.is_mirrored(b)?
         {
             return Err(errno(libc::EINVAL));
         }
         let (at, with) = (
-            self.store.mirror().join(self.path(&one)?),
-            self.store.mirror().join(self.path(&other)?),
+            self.store.mirror().join(self.mirror_path(&one)?),
+            self.store.mirror().join(self.mirror_path(&other)?),
         );
         rustix::fs::renameat_with(
             rustix::fs::CWD,
@@ -171,35 +185,35 @@ impl Core {
         }
         let moves_directory = self.inode(a)?.is_directory() || self.inode(b)?.is_directory();
         let edits = vec![
-            Edit { slot: one, before: Some(a), after: Some(b) },
-            Edit { slot: other, before: Some(b), after: Some(a) },
+            DirEdit { slot: one, before: Some(a), after: Some(b) },
+            DirEdit { slot: other, before: Some(b), after: Some(a) },
         ];
-        self.step(edits, moves_directory, None)
+        self.apply_journal_entry(edits, moves_directory, None)
     }
 
     /// Returns whether `dir` is `ancestor` or one of its descendants.
-    fn is_below(&self, dir: Ino, ancestor: Ino) -> bool {
-        let above = |dir: &Ino| self.parents.get(dir).map(|slot| slot.dir);
-        std::iter::successors(Some(dir), above).any(|dir| dir == ancestor)
+    fn is_within(&self, dir: Ino, ancestor: Ino) -> bool {
+        let parent = |dir: &Ino| self.parents.get(dir).map(|slot| slot.dir);
+        std::iter::successors(Some(dir), parent).any(|dir| dir == ancestor)
     }
 
     /// Returns whether the inode appears in the mirror; FIFOs and sockets do not.
-    fn is_shown(&self, ino: Ino) -> io::Result<bool> {
-        Ok(!matches!(self.inode(ino)?.kind, Kind::Special(_)))
+    fn is_mirrored(&self, ino: Ino) -> io::Result<bool> {
+        Ok(!matches!(self.inode(ino)?.kind, InodeKind::Special(_)))
     }
 
-    fn free_slot(&self, dir: Ino, name: &OsStr) -> io::Result<Slot> {
+    fn vacant_entry(&self, dir: Ino, name: &OsStr) -> io::Result<DirSlot> {
         let entries = self.names.entries(dir).ok_or_else(|| errno(libc::ENOTDIR))?;
         match entries.contains_key(name) {
             true => Err(errno(libc::EEXIST)),
             false if name.len() > 255 => Err(errno(libc::ENAMETOOLONG)),
             // No entries can be created in a directory that was removed while still in use.
             false if dir != ROOT && self.inode(dir)?.links == 0 => Err(errno(libc::ENOENT)),
-            false => Ok(Slot::new(dir, name)),
+            false => Ok(DirSlot::new(dir, name)),
         }
     }
 
-    fn may_go(&self, ino: Ino, as_directory: bool) -> io::Result<()> {
+    fn check_removable(&self, ino: Ino, as_directory: bool) -> io::Result<()> {
         match (self.names.entries(ino), as_directory) {
             (Some(_), false) => Err(errno(libc::EISDIR)),
             (None, true) => Err(errno(libc::ENOTDIR)),
@@ -209,13 +223,13 @@ impl Core {
     }
 
     /// Returns the path of a directory entry, relative to the mirror's root.
-    fn path(&self, slot: &Slot) -> io::Result<PathBuf> {
+    fn mirror_path(&self, slot: &DirSlot) -> io::Result<PathBuf> {
         let mut names = vec![slot.name.as_os_str()];
         let mut dir = slot.dir;
         while dir != ROOT {
-            let above = self.parents.get(&dir).ok_or_else(|| errno(libc::ENOENT))?;
-            names.push(&above.name);
-            dir = above.dir;
+            let parent = self.parents.get(&dir).ok_or_else(|| errno(libc::ENOENT))?;
+            names.push(&parent.name);
+            dir = parent.dir;
         }
         Ok(names.into_iter().rev().collect())
     }

@@ -7,14 +7,14 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use super::contents::fill;
-use super::{Core, Lost, bytes_first, errno};
-use crate::disk::dice::Dice;
-use crate::disk::hidden::is_probe;
-use crate::disk::inode::Kind;
-use crate::disk::names::{Ino, ROOT, Slot, Step};
-use crate::disk::rules::{Cut, Rules};
-use crate::disk::unsynced::{SECTOR, Verdict};
+use super::contents::read_full_at;
+use super::{CrashableFs, PowerCutLoss, data_dependencies, errno};
+use crate::disk::hidden::is_probe_file;
+use crate::disk::inode::InodeKind;
+use crate::disk::names::{DirSlot, FsJournalEntry, Ino, ROOT};
+use crate::disk::rules::{DurabilityRules, PowerCut};
+use crate::disk::survival::SurvivalRng;
+use crate::disk::unsynced::{CrashConstraints, SECTOR_BYTES};
 
 /// The data that one file lost in a power cut.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
@@ -37,14 +37,14 @@ impl LostFile {
     }
 }
 
-impl Core {
+impl CrashableFs {
     /// Cuts the power: discards unsynced changes as `cut` specifies, and drops all open handles.
-    pub(in crate::disk) fn lose_power(&mut self, cut: Cut) -> io::Result<Lost> {
-        let mut dice = Dice::new(cut);
-        let mut kept = self.names.draw(self.rules, &mut dice);
-        self.end_between_no_versions(&mut kept);
-        let journal_ends = journal_end(self.names.journal(), &kept);
-        let surviving: Vec<Step> = self
+    pub(in crate::disk) fn lose_power(&mut self, cut: PowerCut) -> io::Result<PowerCutLoss> {
+        let mut rng = SurvivalRng::new(cut);
+        let mut kept = self.names.sample_survivors(self.rules, &mut rng);
+        self.extend_kept_prefix(&mut kept);
+        let journal_ends = first_lost_sequence(self.names.journal(), &kept);
+        let surviving: Vec<FsJournalEntry> = self
             .names
             .journal()
             .iter()
@@ -52,12 +52,12 @@ impl Core {
             .filter(|(_, kept)| **kept)
             .map(|(step, _)| step.clone())
             .collect();
-        let bytes_first = if self.rules == Rules::Ext4Ordered {
-            bytes_first(&surviving)
+        let dependencies = if self.rules == DurabilityRules::Ext4Ordered {
+            data_dependencies(&surviving)
         } else {
             BTreeMap::new()
         };
-        let mut lost = Lost {
+        let mut lost = PowerCutLoss {
             sectors: 0,
             names: self
                 .names
@@ -68,16 +68,17 @@ impl Core {
                 .count() as u64,
             survived: surviving.iter().filter(|step| !step.edits.is_empty()).count() as u64,
         };
-        let files = self.files_of_node();
-        let reached = self.names.lose(&kept);
+        let files = self.node_files();
+        let reached = self.names.roll_back(&kept);
         // Report each file once: as a lost directory entry, or else as lost data.
-        let (left, mut lost_files, mut paths) = (self.files_of_node(), Vec::new(), BTreeMap::new());
+        let (remaining, mut lost_files, mut paths) =
+            (self.node_files(), Vec::new(), BTreeMap::new());
         for (path, ino) in files {
             let inode = self.inode(ino)?;
-            if left.get(&path) == Some(&ino) {
+            if remaining.get(&path) == Some(&ino) {
                 paths.insert(ino, path);
             } else {
-                lost_files.push(LostFile::new(&path, inode.length, inode.named, true));
+                lost_files.push(LostFile::new(&path, inode.length, inode.linked_at, true));
             }
         }
         let gone: Vec<Ino> =
@@ -87,33 +88,36 @@ impl Core {
         }
         for (&ino, inode) in &mut self.inodes {
             inode.links = reached.get(&ino).copied().unwrap_or(0);
-            (inode.open, inode.file, inode.truncated) = (0, None, false);
+            (inode.n_handles, inode.file, inode.truncated) = (0, None, false);
             if let Some((mode, xattrs, first)) = inode.durable_metadata.take() {
-                let keeps = if self.rules == Rules::Ext4Ordered {
+                let keeps = if self.rules == DurabilityRules::Ext4Ordered {
                     first < journal_ends
                 } else {
-                    dice.keeps()
+                    rng.survives()
                 };
                 if !keeps {
                     (inode.mode, inode.xattrs) = (mode, xattrs);
                 }
             }
             let Some(unsynced) = inode.unsynced.take() else { continue };
-            let verdict = Verdict {
-                resizes: (self.rules == Rules::Ext4Ordered)
-                    .then(|| unsynced.resized().is_some_and(|(_, last)| last < journal_ends)),
-                bytes_before: bytes_first.get(&ino).copied().unwrap_or(0),
-                journal_ends,
+            let constraints = CrashConstraints {
+                keeps_resizes: (self.rules == DurabilityRules::Ext4Ordered).then(|| {
+                    unsynced.resize_sequences().is_some_and(|(_, last)| last < journal_ends)
+                }),
+                durable_before: dependencies.get(&ino).copied().unwrap_or(0),
+                journal_end: journal_ends,
                 rules: self.rules,
             };
-            let image = unsynced.lose(inode.length, &verdict, &mut dice);
+            let image = unsynced.compute_rollback(inode.length, &constraints, &mut rng);
             // Count whole sectors, except where the file only lost its tail.
             let overwritten = image.writes.iter().map(|(offset, bytes)| {
                 image.length.min(inode.length).saturating_sub(*offset).min(bytes.len() as u64)
             });
             let bytes = match inode.length.saturating_sub(image.length) {
                 0 => overwritten.sum(),
-                cut_off => cut_off + overwritten.filter(|bytes| *bytes >= SECTOR).sum::<u64>(),
+                cut_off => {
+                    cut_off + overwritten.filter(|bytes| *bytes >= SECTOR_BYTES).sum::<u64>()
+                }
             };
             let path = paths.get(&ino).filter(|_| bytes > 0);
             lost_files.extend(path.map(|path| LostFile::new(path, bytes, unsynced.since, false)));
@@ -129,35 +133,40 @@ impl Core {
         }
         // Everything that remains is durable, so no journal commit is pending.
         self.committed = self.sequence;
-        self.show_all()?;
+        self.rebuild_mirror()?;
         lost_files.sort_by_key(|file| std::cmp::Reverse(file.age_ms));
         self.lost_files = lost_files;
         Ok(lost)
     }
 
     /// Returns all non-empty files except the probe's, by path.
-    fn files_of_node(&self) -> BTreeMap<PathBuf, Ino> {
-        self.files().into_iter().filter(|(path, _)| !is_probe(path.as_os_str())).collect()
+    fn node_files(&self) -> BTreeMap<PathBuf, Ino> {
+        self.nonempty_files()
+            .into_iter()
+            .filter(|(path, _)| !is_probe_file(path.as_os_str()))
+            .collect()
     }
 
     /// Extends the surviving prefix of an ordered journal so that it does not end between two
     /// versions of a length or page. Only the newest version is stored, and a longer prefix is
     /// equally legal.
-    fn end_between_no_versions(&self, kept: &mut [bool]) {
-        if self.rules != Rules::Ext4Ordered {
+    fn extend_kept_prefix(&self, kept: &mut [bool]) {
+        if self.rules != DurabilityRules::Ext4Ordered {
             return;
         }
         let journal = self.names.journal();
         let mut moved = true;
         while moved {
-            let end = journal_end(journal, kept);
-            let bytes_first = bytes_first(journal.iter().filter(|step| step.sequence < end));
+            let end = first_lost_sequence(journal, kept);
+            let dependencies = data_dependencies(journal.iter().filter(|step| step.sequence < end));
             let unsynced =
                 self.inodes.iter().filter_map(|(ino, inode)| Some((ino, inode.unsynced.as_ref()?)));
             let versions = unsynced.flat_map(|(ino, unsynced)| {
-                let resize =
-                    unsynced.resized().filter(|(first, _)| *first < end).map(|(_, last)| last);
-                let page = bytes_first
+                let resize = unsynced
+                    .resize_sequences()
+                    .filter(|(first, _)| *first < end)
+                    .map(|(_, last)| last);
+                let page = dependencies
                     .get(ino)
                     .and_then(|before| unsynced.last_write_of_pages_before(*before));
                 [resize, page].into_iter().flatten()
@@ -171,8 +180,8 @@ impl Core {
     }
 
     /// Rebuilds the mirror from the current directory tree.
-    fn show_all(&mut self) -> io::Result<()> {
-        self.store.hide_all()?;
+    fn rebuild_mirror(&mut self) -> io::Result<()> {
+        self.store.clear_mirror()?;
         self.parents.clear();
         let mut queue = vec![(ROOT, PathBuf::new())];
         while let Some((dir, at)) = queue.pop() {
@@ -186,12 +195,14 @@ impl Core {
             for (name, ino) in entries {
                 let path = at.join(&name);
                 match &self.inode(ino)?.kind {
-                    Kind::File => self.store.show_file(ino, &path)?,
-                    Kind::Link(target) => self.store.show_link(Path::new(target), &path)?,
-                    Kind::Special(_) => {}
-                    Kind::Directory => {
-                        self.store.show_directory(&path)?;
-                        self.parents.insert(ino, Slot { dir, name });
+                    InodeKind::File => self.store.mirror_file(ino, &path)?,
+                    InodeKind::Symlink(target) => {
+                        self.store.mirror_symlink(Path::new(target), &path)?
+                    }
+                    InodeKind::Special(_) => {}
+                    InodeKind::Directory => {
+                        self.store.mirror_directory(&path)?;
+                        self.parents.insert(ino, DirSlot { dir, name });
                         queue.push((ino, path));
                     }
                 }
@@ -205,7 +216,7 @@ impl Core {
     pub(in crate::disk) fn durable_bytes(&mut self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let mut at = ROOT;
         for name in path.iter() {
-            let Some(next) = self.names.durable(&Slot::new(at, name)) else {
+            let Some(next) = self.names.durable_target(&DirSlot::new(at, name)) else {
                 return Ok(None);
             };
             at = next;
@@ -213,8 +224,8 @@ impl Core {
         let mut bytes =
             vec![0; usize::try_from(self.inode(at)?.length).map_err(|_| errno(libc::EFBIG))?];
         // Read the backing file directly, because `read` would evict dropped pages.
-        let file = self.bytes(at)?.ok_or_else(|| errno(libc::EISDIR))?;
-        fill(&file, 0, &mut bytes)?;
+        let file = self.backing_file(at)?.ok_or_else(|| errno(libc::EISDIR))?;
+        read_full_at(&file, 0, &mut bytes)?;
         Ok(Some(match &self.inode(at)?.unsynced {
             Some(unsynced) => unsynced.durable_bytes(&bytes),
             None => bytes,
@@ -223,7 +234,7 @@ impl Core {
 }
 
 /// Returns the sequence number of the first lost journal entry, or `u64::MAX` if none is lost.
-fn journal_end(journal: &[Step], kept: &[bool]) -> u64 {
+fn first_lost_sequence(journal: &[FsJournalEntry], kept: &[bool]) -> u64 {
     let first_lost = journal.iter().zip(kept).find(|(_, kept)| !**kept);
     first_lost.map_or(u64::MAX, |(step, _)| step.sequence)
 }

@@ -3,13 +3,13 @@
 use std::ffi::OsStr;
 use std::io;
 
-use super::{Core, errno};
+use super::{CrashableFs, errno};
 use crate::disk::names::Ino;
 
 /// The supported namespaces. POSIX ACLs are left out, because nothing would enforce them.
-const NAME_SPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
+const NAMESPACES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
-impl Core {
+impl CrashableFs {
     /// Returns the value of an extended attribute, or `ENODATA`.
     pub(in crate::disk) fn xattr(&self, ino: Ino, name: &OsStr) -> io::Result<Vec<u8>> {
         check_name(name)?;
@@ -43,12 +43,12 @@ impl Core {
             Some(value) => inode.xattrs.insert(name.to_owned(), value),
             None => inode.xattrs.remove(name),
         };
-        self.note_in_journal(sequence);
+        self.journal_metadata_change(sequence);
         Ok(())
     }
 }
 
 fn check_name(name: &OsStr) -> io::Result<()> {
-    let is_stored = NAME_SPACES.iter().any(|space| name.as_encoded_bytes().starts_with(space));
+    let is_stored = NAMESPACES.iter().any(|space| name.as_encoded_bytes().starts_with(space));
     if is_stored { Ok(()) } else { Err(errno(libc::EOPNOTSUPP)) }
 }

@@ -2,72 +2,72 @@
 
 use std::io;
 
-use super::super::{Operation, SyncTrouble, Trouble};
+use super::super::{DiskFaultState, DiskOperation, SyncFault};
 
 /// A file operation that the disk probe tries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tried {
+pub(super) enum DiskProbeOp {
     Read,
     Overwrite,
-    Grow,
+    Append,
     Sync,
     Rename,
     Create,
 }
 
 /// A probe operation and its expected errno; `None` if it should succeed.
-pub(super) struct Check {
-    pub(super) operation: Tried,
+pub(super) struct DiskCheck {
+    pub(super) operation: DiskProbeOp,
     pub(super) expected: Option<i32>,
 }
 
-impl Tried {
+impl DiskProbeOp {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Tried::Read => "read",
-            Tried::Overwrite => "overwrite",
-            Tried::Grow => "append",
-            Tried::Sync => "fsync",
-            Tried::Rename => "rename",
-            Tried::Create => "create",
+            DiskProbeOp::Read => "read",
+            DiskProbeOp::Overwrite => "overwrite",
+            DiskProbeOp::Append => "append",
+            DiskProbeOp::Sync => "fsync",
+            DiskProbeOp::Rename => "rename",
+            DiskProbeOp::Create => "create",
         }
     }
 }
 
 /// Returns the probe's operations in execution order, with their expected results under `faults`.
-pub(super) fn checks(trouble: &Trouble) -> Vec<Check> {
-    let broken = |operation: Operation| trouble.error(operation, false);
-    let packed = trouble.packed.then_some(libc::ENOSPC);
-    let write = broken(Operation::Write).or(packed);
+pub(super) fn expected_results(faults: &DiskFaultState) -> Vec<DiskCheck> {
+    let broken = |operation: DiskOperation| faults.errno_for(operation, false);
+    let packed = faults.packed.then_some(libc::ENOSPC);
+    let write = broken(DiskOperation::Write).or(packed);
     // A failing fsync reports the error only once for the data written before it.
-    let first_sync = broken(Operation::Sync)
-        .or((trouble.sync == Some(SyncTrouble::Fails) && write.is_none()).then_some(libc::EIO));
-    let no_room = trouble.full.then_some(libc::ENOSPC);
-    let check = |operation, expected| Check { operation, expected };
+    let first_sync = broken(DiskOperation::Sync)
+        .or((faults.sync == Some(SyncFault::Fails) && write.is_none()).then_some(libc::EIO));
+    let no_space = faults.full.then_some(libc::ENOSPC);
+    let check = |operation, expected| DiskCheck { operation, expected };
     vec![
-        check(Tried::Read, broken(Operation::Read)),
-        check(Tried::Overwrite, write),
-        check(Tried::Sync, first_sync),
-        check(Tried::Sync, broken(Operation::Sync)),
-        check(Tried::Grow, write.or(no_room)),
-        check(Tried::Rename, broken(Operation::Names)),
-        check(Tried::Create, broken(Operation::Names).or(no_room).or(packed)),
+        check(DiskProbeOp::Read, broken(DiskOperation::Read)),
+        check(DiskProbeOp::Overwrite, write),
+        check(DiskProbeOp::Sync, first_sync),
+        check(DiskProbeOp::Sync, broken(DiskOperation::Sync)),
+        check(DiskProbeOp::Append, write.or(no_space)),
+        check(DiskProbeOp::Rename, broken(DiskOperation::Names)),
+        check(DiskProbeOp::Create, broken(DiskOperation::Names).or(no_space).or(packed)),
     ]
 }
 
 /// Returns whether a write and a sync can succeed, so that the sync's durability can be tested.
-pub(super) fn syncs_can_be_judged(trouble: &Trouble) -> bool {
+pub(super) fn can_test_sync_durability(faults: &DiskFaultState) -> bool {
     let syncs =
-        trouble.sync != Some(SyncTrouble::Fails) && !trouble.broken.contains(&Operation::Sync);
-    syncs && trouble.lets_write() && trouble.misdirects.is_none()
+        faults.sync != Some(SyncFault::Fails) && !faults.broken.contains(&DiskOperation::Sync);
+    syncs && faults.allows_overwrites() && faults.misdirects.is_none()
 }
 
-pub(super) fn number(done: io::Result<()>) -> Option<i32> {
-    done.err().map(|error| error.raw_os_error().unwrap_or(-1))
+pub(super) fn to_errno(result: io::Result<()>) -> Option<i32> {
+    result.err().map(|error| error.raw_os_error().unwrap_or(-1))
 }
 
-pub(super) fn outcome(seen: Option<i32>) -> String {
-    match seen {
+pub(super) fn describe_errno(errno: Option<i32>) -> String {
+    match errno {
         None => "works".into(),
         Some(number) => format!("fails ({})", rustix::io::Errno::from_raw_os_error(number)),
     }

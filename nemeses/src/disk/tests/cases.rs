@@ -3,36 +3,39 @@
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 
-use super::legal::Pair;
-use crate::disk::inode::Kind;
+use super::lockstep::DiskAndModel;
+use crate::disk::inode::InodeKind;
 use crate::disk::names::ROOT;
-use crate::disk::{Cut, Rules};
+use crate::disk::{DurabilityRules, PowerCut};
 
-const BOTH: [Rules; 2] = [Rules::PosixStrict, Rules::Ext4Ordered];
+const ALL_RULES: [DurabilityRules; 2] =
+    [DurabilityRules::PosixStrict, DurabilityRules::Ext4Ordered];
 
 #[test]
 fn a_synced_byte_survives_and_one_that_is_not_does_not() {
-    for rules in BOTH {
-        let mut pair = Pair::new(rules);
+    for rules in ALL_RULES {
+        let mut pair = DiskAndModel::new(rules);
         let ino = pair.create((ROOT, "a"));
         pair.write(ino, 0, 40, 1);
         pair.sync_file(ino);
         pair.sync_directory(ROOT);
         pair.write(ino, 8, 4, 2);
         pair.write(ino, 40, 4, 3);
-        let (_, contents) = pair.cut(Cut::Clean);
+        let (_, contents) = pair.cut_power(PowerCut::Clean);
         assert_eq!(contents[&ino], vec![1; 40], "{rules:?}");
     }
 }
 
 #[test]
 fn a_name_needs_a_sync_of_its_directory_by_posix_and_none_by_ext4() {
-    for (rules, survives) in [(Rules::PosixStrict, false), (Rules::Ext4Ordered, true)] {
-        let mut pair = Pair::new(rules);
+    for (rules, survives) in
+        [(DurabilityRules::PosixStrict, false), (DurabilityRules::Ext4Ordered, true)]
+    {
+        let mut pair = DiskAndModel::new(rules);
         let ino = pair.create((ROOT, "a"));
         pair.write(ino, 0, 4, 1);
         pair.sync_file(ino);
-        assert_eq!(pair.cut(Cut::Clean).0.contains_key(&(ROOT, "a")), survives);
+        assert_eq!(pair.cut_power(PowerCut::Clean).0.contains_key(&(ROOT, "a")), survives);
     }
 }
 
@@ -40,8 +43,8 @@ fn a_name_needs_a_sync_of_its_directory_by_posix_and_none_by_ext4() {
 #[test]
 fn an_fsync_of_what_did_not_change_makes_no_other_name_durable_by_ext4() {
     for (changed, survives) in [(false, false), (true, true)] {
-        let mut pair = Pair::new(Rules::Ext4Ordered);
-        let below = pair.make_directory((ROOT, "d"));
+        let mut pair = DiskAndModel::new(DurabilityRules::Ext4Ordered);
+        let subdir = pair.make_directory((ROOT, "d"));
         let old = pair.create((ROOT, "a"));
         pair.write(old, 0, 4, 1);
         pair.sync_file(old);
@@ -50,14 +53,14 @@ fn an_fsync_of_what_did_not_change_makes_no_other_name_durable_by_ext4() {
             pair.write(old, 0, 4, 2);
         }
         pair.sync_file(old);
-        pair.sync_directory(below);
-        assert_eq!(pair.cut(Cut::Clean).0.contains_key(&(ROOT, "b")), survives);
+        pair.sync_directory(subdir);
+        assert_eq!(pair.cut_power(PowerCut::Clean).0.contains_key(&(ROOT, "b")), survives);
     }
 }
 
 #[test]
-fn bytes_that_an_fdatasync_made_durable_still_take_the_journal_along_at_an_fsync() {
-    let mut pair = Pair::new(Rules::Ext4Ordered);
+fn an_fsync_after_an_fdatasync_still_commits_the_ext4_journal() {
+    let mut pair = DiskAndModel::new(DurabilityRules::Ext4Ordered);
     let old = pair.create((ROOT, "a"));
     pair.write(old, 0, 4, 1);
     pair.sync_file(old);
@@ -72,7 +75,7 @@ fn bytes_that_an_fdatasync_made_durable_still_take_the_journal_along_at_an_fsync
 #[test]
 fn an_unlinked_file_comes_back_until_its_directory_is_synced() {
     for synced in [false, true] {
-        let mut pair = Pair::new(Rules::PosixStrict);
+        let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
         let ino = pair.create((ROOT, "a"));
         pair.write(ino, 0, 4, 1);
         pair.sync_file(ino);
@@ -81,14 +84,14 @@ fn an_unlinked_file_comes_back_until_its_directory_is_synced() {
         if synced {
             pair.sync_directory(ROOT);
         }
-        assert_eq!(pair.cut(Cut::Clean).1.contains_key(&ino), !synced);
+        assert_eq!(pair.cut_power(PowerCut::Clean).1.contains_key(&ino), !synced);
     }
 }
 
 /// Replaces `a` by write and rename but omits the fsync of the new file, then cuts the power and
 /// returns the contents of `a`.
-fn replaced_without_a_sync_of_the_bytes(rules: Rules) -> Vec<u8> {
-    let mut pair = Pair::new(rules);
+fn replace_without_fsync(rules: DurabilityRules) -> Vec<u8> {
+    let mut pair = DiskAndModel::new(rules);
     let old = pair.create((ROOT, "a"));
     pair.write(old, 0, 4, 1);
     pair.sync_file(old);
@@ -97,47 +100,47 @@ fn replaced_without_a_sync_of_the_bytes(rules: Rules) -> Vec<u8> {
     pair.write(new, 0, 4, 2);
     pair.rename((ROOT, "b"), (ROOT, "a"));
     pair.sync_directory(ROOT);
-    let (tree, contents) = pair.cut(Cut::Clean);
+    let (tree, contents) = pair.cut_power(PowerCut::Clean);
     contents[&tree[&(ROOT, "a")]].clone()
 }
 
 #[test]
 fn a_file_renamed_over_another_may_be_empty_by_posix_and_never_by_ext4() {
-    assert_eq!(replaced_without_a_sync_of_the_bytes(Rules::PosixStrict), Vec::<u8>::new());
-    assert_eq!(replaced_without_a_sync_of_the_bytes(Rules::Ext4Ordered), vec![2; 4]);
+    assert_eq!(replace_without_fsync(DurabilityRules::PosixStrict), Vec::<u8>::new());
+    assert_eq!(replace_without_fsync(DurabilityRules::Ext4Ordered), vec![2; 4]);
 }
 
 #[test]
-fn a_rename_is_one_step_whichever_directory_is_synced() {
+fn a_rename_is_atomic_whichever_directory_is_synced() {
     for synced in [ROOT, 0] {
-        let mut pair = Pair::new(Rules::PosixStrict);
-        let below = pair.make_directory((ROOT, "d"));
+        let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
+        let subdir = pair.make_directory((ROOT, "d"));
         let ino = pair.create((ROOT, "a"));
         pair.sync_directory(ROOT);
-        pair.rename((ROOT, "a"), (below, "b"));
-        pair.sync_directory(if synced == ROOT { ROOT } else { below });
-        let (tree, _) = pair.cut(Cut::Clean);
-        assert_eq!((tree.get(&(ROOT, "a")), tree.get(&(below, "b"))), (None, Some(&ino)));
+        pair.rename((ROOT, "a"), (subdir, "b"));
+        pair.sync_directory(if synced == ROOT { ROOT } else { subdir });
+        let (tree, _) = pair.cut_power(PowerCut::Clean);
+        assert_eq!((tree.get(&(ROOT, "a")), tree.get(&(subdir, "b"))), (None, Some(&ino)));
     }
 }
 
 #[test]
 fn an_fsync_that_lies_loses_what_an_honest_one_keeps() {
     for (lies, kept) in [(true, vec![]), (false, vec![1; 4])] {
-        let mut pair = Pair::new(Rules::PosixStrict);
+        let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
         let ino = pair.create((ROOT, "a"));
         pair.sync_directory(ROOT);
         pair.write(ino, 0, 4, 1);
-        pair.disk.lies = lies;
+        pair.disk.ignores_syncs = lies;
         pair.disk.sync(ino, false).unwrap();
-        pair.disk.lose_power(Cut::Clean).unwrap();
+        pair.disk.lose_power(PowerCut::Clean).unwrap();
         assert_eq!(pair.read(ino), kept);
     }
 }
 
 #[test]
 fn a_failed_fsync_drops_its_pages_even_from_a_later_one_that_succeeds() {
-    let mut pair = Pair::new(Rules::PosixStrict);
+    let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
     let ino = pair.create((ROOT, "a"));
     pair.sync_directory(ROOT);
     pair.write(ino, 0, 4, 1);
@@ -150,14 +153,14 @@ fn a_failed_fsync_drops_its_pages_even_from_a_later_one_that_succeeds() {
         [0; 512],
         "the sync after it has not brought it back"
     );
-    pair.disk.lose_power(Cut::Torn(3)).unwrap();
+    pair.disk.lose_power(PowerCut::Torn(3)).unwrap();
     let left = pair.read(ino);
     assert_eq!((&left[..4], &left[32..]), (&[0; 4][..], &[2; 4][..]));
 }
 
 #[test]
-fn a_dropped_page_is_read_as_the_disk_has_it_once_it_is_not_cached_any_more() {
-    let mut pair = Pair::new(Rules::PosixStrict);
+fn a_page_dropped_by_a_failed_fsync_reads_as_its_durable_contents() {
+    let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
     let ino = pair.create((ROOT, "a"));
     pair.sync_directory(ROOT);
     pair.write(ino, 0, 36, 1);
@@ -167,20 +170,20 @@ fn a_dropped_page_is_read_as_the_disk_has_it_once_it_is_not_cached_any_more() {
     // Any read that reaches the disk has missed the page cache.
     let expected: Vec<u8> = [vec![1; 36], vec![0; 28]].concat();
     assert_eq!(pair.read(ino), expected);
-    pair.disk.lose_power(Cut::Torn(1)).unwrap();
+    pair.disk.lose_power(PowerCut::Torn(1)).unwrap();
     assert_eq!(pair.read(ino)[..36], [1; 36]);
 }
 
 #[test]
 fn a_page_that_is_written_again_after_a_failed_fsync_can_become_durable() {
-    let mut pair = Pair::new(Rules::PosixStrict);
+    let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
     let ino = pair.create((ROOT, "a"));
     pair.sync_directory(ROOT);
     pair.write(ino, 0, 4, 1);
     assert!(pair.disk.fail_sync(ino));
     pair.write(ino, 0, 4, 3);
     pair.disk.sync(ino, true).unwrap();
-    pair.disk.lose_power(Cut::Clean).unwrap();
+    pair.disk.lose_power(PowerCut::Clean).unwrap();
     assert_eq!(pair.read(ino), vec![3; 4]);
 }
 
@@ -188,13 +191,13 @@ fn a_page_that_is_written_again_after_a_failed_fsync_can_become_durable() {
 fn torn_cuts_leave_every_state_of_two_sectors() {
     let mut seen = BTreeSet::new();
     for seed in 0..200 {
-        let mut pair = Pair::new(Rules::PosixStrict);
+        let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
         let ino = pair.create((ROOT, "a"));
         pair.write(ino, 0, 8, 1);
         pair.sync_file(ino);
         pair.sync_directory(ROOT);
         pair.write(ino, 0, 8, 2);
-        let (_, contents) = pair.cut(Cut::Torn(seed));
+        let (_, contents) = pair.cut_power(PowerCut::Torn(seed));
         seen.insert((contents[&ino][0], contents[&ino][4]));
     }
     assert_eq!(seen, BTreeSet::from([(1, 1), (1, 2), (2, 1), (2, 2)]));
@@ -203,18 +206,18 @@ fn torn_cuts_leave_every_state_of_two_sectors() {
 #[test]
 fn blocks_that_lengthen_a_file_of_ext4_are_never_torn() {
     for seed in 0..200 {
-        let mut pair = Pair::new(Rules::Ext4Ordered);
+        let mut pair = DiskAndModel::new(DurabilityRules::Ext4Ordered);
         let ino = pair.create((ROOT, "a"));
         pair.sync_directory(ROOT);
         pair.write(ino, 0, 32, 2);
-        let (_, contents) = pair.cut(Cut::Torn(seed));
+        let (_, contents) = pair.cut_power(PowerCut::Torn(seed));
         assert!(contents[&ino].is_empty() || contents[&ino] == vec![2; 32], "{contents:?}");
     }
 }
 
 #[test]
-fn what_is_open_and_unlinked_can_still_be_read_and_goes_when_it_is_closed() {
-    let mut pair = Pair::new(Rules::PosixStrict);
+fn an_unlinked_file_stays_readable_until_it_is_closed() {
+    let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
     let ino = pair.create((ROOT, "a"));
     pair.disk.open_inode(ino).unwrap();
     pair.write(ino, 0, 4, 1);
@@ -227,26 +230,26 @@ fn what_is_open_and_unlinked_can_still_be_read_and_goes_when_it_is_closed() {
 
 #[test]
 fn refuses_what_a_file_system_refuses() {
-    let mut pair = Pair::new(Rules::PosixStrict);
-    let below = pair.make_directory((ROOT, "d"));
-    pair.create((below, "a"));
+    let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
+    let subdir = pair.make_directory((ROOT, "d"));
+    pair.create((subdir, "a"));
     let refused = |result: std::io::Result<()>, number: i32| {
         assert_eq!(result.unwrap_err().raw_os_error(), Some(number))
     };
     let name = OsStr::new;
     refused(pair.disk.remove(ROOT, name("d"), true), libc::ENOTEMPTY);
     refused(pair.disk.remove(ROOT, name("d"), false), libc::EISDIR);
-    refused(pair.disk.remove(below, name("a"), true), libc::ENOTDIR);
+    refused(pair.disk.remove(subdir, name("a"), true), libc::ENOTDIR);
     refused(pair.disk.remove(ROOT, name("x"), false), libc::ENOENT);
-    refused(pair.disk.rename((ROOT, name("d")), (below, name("e")), true), libc::EINVAL);
-    refused(pair.disk.create(ROOT, name("d"), Kind::File, 0o644).map(drop), libc::EEXIST);
-    refused(pair.disk.link(below, ROOT, name("e")), libc::EPERM);
+    refused(pair.disk.rename((ROOT, name("d")), (subdir, name("e")), true), libc::EINVAL);
+    refused(pair.disk.create(ROOT, name("d"), InodeKind::File, 0o644).map(drop), libc::EEXIST);
+    refused(pair.disk.link(subdir, ROOT, name("e")), libc::EPERM);
 }
 
 #[test]
 fn the_durable_bytes_of_a_file_are_what_a_clean_cut_leaves() {
     for seed in 0..100u8 {
-        let mut pair = Pair::new(Rules::PosixStrict);
+        let mut pair = DiskAndModel::new(DurabilityRules::PosixStrict);
         let ino = pair.create((ROOT, "a"));
         pair.sync_directory(ROOT);
         pair.write(ino, 0, 8 + usize::from(seed) % 40, 1);
@@ -255,9 +258,9 @@ fn the_durable_bytes_of_a_file_are_what_a_clean_cut_leaves() {
         if seed % 3 == 0 {
             pair.resize(ino, usize::from(seed) / 2);
         }
-        let told = pair.disk.durable_bytes("a".as_ref()).unwrap().unwrap();
-        pair.disk.lose_power(Cut::Clean).unwrap();
+        let predicted = pair.disk.durable_bytes("a".as_ref()).unwrap().unwrap();
+        pair.disk.lose_power(PowerCut::Clean).unwrap();
         let left = pair.read(ino);
-        assert_eq!(told.chunks(128).map(|unit| unit[0]).collect::<Vec<_>>(), left);
+        assert_eq!(predicted.chunks(128).map(|unit| unit[0]).collect::<Vec<_>>(), left);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the fault-injecting disk against an independent reference model.
 
 mod cases;
-mod legal;
+mod lockstep;
 mod model;
 mod random;

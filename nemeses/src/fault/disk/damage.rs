@@ -9,24 +9,24 @@ use std::num::NonZeroU32;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{LIFE, troubled};
-use crate::disk::{Misdirects, Rot, Trouble};
-use crate::fault::family::{Family, Scene, hits_target};
-use crate::fault::{Fault, FaultInfo, Mechanism, Resolved};
-use crate::target::{Skipped, TargetChoice};
+use super::{KILL_AND_RESTART, resolve_disk_fault};
+use crate::disk::{self, DiskFaultState, WriteMisdirection};
+use crate::fault::behaviour::{FaultBehaviour, FaultContext, hits_target};
+use crate::fault::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
+use crate::target::{SkipReason, TargetChoice};
 
 pub(in crate::fault) const BIT_ROT: FaultInfo = FaultInfo {
     name: "bit-rot",
     about: "permanently flip bits in a node's data on disk; healing restarts the node, which may \
          reject the corrupted data",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
+    mechanism: FaultMechanism::Disks,
     draw: |dice| {
-        Fault::BitRot(BitRot {
-            target: dice.target(),
+        Fault::BitRot(BitRotFault {
+            target: dice.random_target(),
             flips: dice.between(1, 16),
-            seed: u64::from(dice.card(u32::MAX)),
+            seed: u64::from(dice.random_below(u32::MAX)),
             file: None,
         })
     },
@@ -36,14 +36,14 @@ pub(in crate::fault) const MISDIRECTED_WRITE: FaultInfo = FaultInfo {
     name: "misdirected-write",
     about: "send a node's writes to the wrong offsets on its disk, which corrupts the data \
          permanently; healing restarts the node, which may reject that data",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
+    mechanism: FaultMechanism::Disks,
     draw: |dice| {
-        Fault::MisdirectedWrite(MisdirectedWrite {
-            target: dice.target(),
+        Fault::MisdirectedWrite(MisdirectedWriteFault {
+            target: dice.random_target(),
             every: dice.between(200, 5),
-            seed: u64::from(dice.card(u32::MAX)),
+            seed: u64::from(dice.random_below(u32::MAX)),
         })
     },
 };
@@ -54,7 +54,8 @@ const FLIPS_MAX: u32 = 10_000;
 /// Flips bits in durable data, once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct BitRot {
+#[schemars(rename = "BitRot")]
+pub struct BitRotFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Number of bits to flip; at least 1.
@@ -70,7 +71,8 @@ pub struct BitRot {
 /// Sends writes to the wrong offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct MisdirectedWrite {
+#[schemars(rename = "MisdirectedWrite")]
+pub struct MisdirectedWriteFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Misdirect the next write, and then one write in every this many; at least 1.
@@ -79,14 +81,14 @@ pub struct MisdirectedWrite {
     pub seed: u64,
 }
 
-impl Family for BitRot {
+impl FaultBehaviour for BitRotFault {
     fn info(&self) -> &'static FaultInfo {
         &BIT_ROT
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         if !(1..=FLIPS_MAX).contains(&self.flips) {
             return Err(format!("`flips` is {}; it must be from 1 to {FLIPS_MAX}", self.flips));
         }
@@ -103,23 +105,23 @@ impl Family for BitRot {
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble {
-            rot: Some(Rot { seed: self.seed, flips: self.flips, file: self.file.clone() }),
-            ..Trouble::default()
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state = DiskFaultState {
+            rot: Some(disk::BitRot { seed: self.seed, flips: self.flips, file: self.file.clone() }),
+            ..DiskFaultState::default()
         };
-        troubled(&self.target, scene, trouble)
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for MisdirectedWrite {
+impl FaultBehaviour for MisdirectedWriteFault {
     fn info(&self) -> &'static FaultInfo {
         &MISDIRECTED_WRITE
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         match self.every {
             0 => {
                 Err("`every` is 0; it must be at least 1 (a value of N misdirects every Nth write)"
@@ -129,12 +131,16 @@ impl Family for MisdirectedWrite {
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble {
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state = DiskFaultState {
             misdirects: NonZeroU32::new(self.every)
-                .map(|every| Misdirects { seed: self.seed, every }),
-            ..Trouble::default()
+                .map(|every| WriteMisdirection { seed: self.seed, every }),
+            ..DiskFaultState::default()
         };
-        troubled(&self.target, scene, trouble)
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{BitRotFault as BitRot, MisdirectedWriteFault as MisdirectedWrite};

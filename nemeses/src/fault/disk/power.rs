@@ -4,191 +4,212 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::LIFE;
-use crate::disk::{Cut, Trouble};
-use crate::fault::family::{Family, Scene};
-use crate::fault::settle::{check_choice, unless_down};
-use crate::fault::{Asks, Dice, Fault, FaultInfo, Mechanism, Resolved};
+use super::KILL_AND_RESTART;
+use crate::disk::{DiskFaultState, PowerCut};
+use crate::fault::behaviour::{FaultBehaviour, FaultContext};
+use crate::fault::resolve::{check_target_choice, exclude_down};
+use crate::fault::{Fault, FaultInfo, FaultMechanism, FaultRng, ResolvedFault, RoleQuery};
 use crate::ordered::Gather;
-use crate::target::{Several, Skipped, TargetChoice};
-use crate::word::{Tagged, also_words, word_or_table};
-use crate::world::State;
+use crate::shorthand::{ExternallyTagged, allow_bare_names, deserialize_name_or_table};
+use crate::target::{GroupChoice, SkipReason, TargetChoice};
+use crate::world::DesiredState;
 
 pub(in crate::fault) const POWER: FaultInfo = FaultInfo {
     name: "power",
     about: "cut the power to one node, a minority, a majority or all nodes, losing all data that was \
          not fsynced; healing restarts the nodes",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::Power(Power { hits: Hits::draw(dice) }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| Fault::Power(PowerLossFault { hits: PowerLossScope::generate(dice) }),
 };
 
 pub(in crate::fault) const TORN: FaultInfo = FaultInfo {
     name: "torn",
     about: "cut the power during an fsync (torn write): an arbitrary subset of the unsynced sectors \
          and directory entries survives",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::Torn(Torn { hits: Hits::draw(dice), seed: u64::from(dice.card(u32::MAX)) }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| {
+        Fault::Torn(TornWriteFault {
+            hits: PowerLossScope::generate(dice),
+            seed: u64::from(dice.random_below(u32::MAX)),
+        })
+    },
 };
 
 /// The nodes that lose power. Every choice except `one` can be written as a plain string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, remote = "Self")]
-#[schemars(transform = also_words)]
-pub enum Hits {
+#[schemars(transform = allow_bare_names)]
+#[schemars(rename = "Hits")]
+pub enum PowerLossScope {
     /// One node.
     One(TargetChoice),
     /// The largest minority of the members.
-    Minority(Several),
+    Minority(GroupChoice),
     /// A majority of the members.
-    Majority(Several),
+    Majority(GroupChoice),
     /// All nodes at once.
     All,
 }
 
-impl Serialize for Hits {
+impl Serialize for PowerLossScope {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Hits::serialize(self, serializer)
+        PowerLossScope::serialize(self, serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Hits {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Hits, D::Error> {
-        word_or_table(deserializer)
+impl<'de> Deserialize<'de> for PowerLossScope {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PowerLossScope, D::Error> {
+        deserialize_name_or_table(deserializer)
     }
 }
 
-impl Tagged for Hits {
-    fn tagged<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Hits, D::Error> {
-        Hits::deserialize(deserializer)
+impl ExternallyTagged for PowerLossScope {
+    fn deserialize_tagged<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<PowerLossScope, D::Error> {
+        PowerLossScope::deserialize(deserializer)
     }
 }
 
 /// Cuts the power: all data that is not durable is lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Power {
+#[schemars(rename = "Power")]
+pub struct PowerLossFault {
     /// The nodes that lose power.
-    pub hits: Hits,
+    pub hits: PowerLossScope,
 }
 
 /// Cuts the power during an fsync, if the node performs one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct Torn {
+#[schemars(rename = "Torn")]
+pub struct TornWriteFault {
     /// The nodes that lose power.
-    pub hits: Hits,
+    pub hits: PowerLossScope,
     /// Seed that, combined with each node's name, selects which unsynced data survives.
     pub seed: u64,
 }
 
-impl Hits {
+impl PowerLossScope {
     /// Generates a random scope: one node half of the time, a majority or all nodes a quarter each.
-    fn draw(dice: &mut Dice<'_>) -> Hits {
-        match dice.card(4) {
-            0 => Hits::Majority(Several { order: dice.order(), leader: None }),
-            1 => Hits::All,
-            _ => Hits::One(dice.target()),
+    fn generate(rng: &mut FaultRng<'_>) -> PowerLossScope {
+        match rng.random_below(4) {
+            0 => {
+                PowerLossScope::Majority(GroupChoice { order: rng.shuffled_nodes(), leader: None })
+            }
+            1 => PowerLossScope::All,
+            _ => PowerLossScope::One(rng.random_target()),
         }
     }
 
     /// Returns the equivalent target choice, or `None` if all nodes lose power.
-    fn choice(&self) -> Option<TargetChoice> {
+    fn to_target_choice(&self) -> Option<TargetChoice> {
         match self {
-            Hits::One(target) => Some(target.clone()),
-            Hits::Minority(some) => Some(TargetChoice::Minority(some.clone())),
-            Hits::Majority(most) => Some(TargetChoice::Majority(most.clone())),
-            Hits::All => None,
+            PowerLossScope::One(target) => Some(target.clone()),
+            PowerLossScope::Minority(some) => Some(TargetChoice::Minority(some.clone())),
+            PowerLossScope::Majority(most) => Some(TargetChoice::Majority(most.clone())),
+            PowerLossScope::All => None,
         }
     }
 
     fn target(&self) -> Option<&TargetChoice> {
         match self {
-            Hits::One(target) => Some(target),
-            Hits::Minority(_) | Hits::Majority(_) | Hits::All => None,
+            PowerLossScope::One(target) => Some(target),
+            PowerLossScope::Minority(_) | PowerLossScope::Majority(_) | PowerLossScope::All => None,
         }
     }
 
     fn target_mut(&mut self) -> Option<&mut TargetChoice> {
         match self {
-            Hits::One(target) => Some(target),
-            Hits::Minority(_) | Hits::Majority(_) | Hits::All => None,
+            PowerLossScope::One(target) => Some(target),
+            PowerLossScope::Minority(_) | PowerLossScope::Majority(_) | PowerLossScope::All => None,
         }
     }
 
     fn order_mut(&mut self) -> Option<&mut Vec<String>> {
         match self {
-            Hits::One(target) => target.order_mut(),
-            Hits::Minority(several) | Hits::Majority(several) => Some(&mut several.order),
-            Hits::All => None,
+            PowerLossScope::One(target) => target.order_mut(),
+            PowerLossScope::Minority(several) | PowerLossScope::Majority(several) => {
+                Some(&mut several.order)
+            }
+            PowerLossScope::All => None,
         }
     }
 
     /// Returns how many of `n_members` members lose power.
-    pub(in crate::fault) fn n_hit(&self, n_members: usize) -> usize {
-        self.choice().map_or(n_members, |choice| choice.n_hit(n_members))
+    pub(in crate::fault) fn n_targets(&self, n_members: usize) -> usize {
+        self.to_target_choice().map_or(n_members, |choice| choice.n_targets(n_members))
     }
 
     fn validate(&self, nodes: &[String]) -> Result<(), String> {
-        if let Hits::One(target) = self
-            && let Some(word) = target.several()
+        if let PowerLossScope::One(target) = self
+            && let Some(word) = target.group_name()
         {
             return Err(format!(
                 "`one` takes a single node, but the target `{word}` selects several nodes; use \
                  `hits = \"{word}\"` instead"
             ));
         }
-        self.choice().map_or(Ok(()), |choice| check_choice(&choice, nodes))
+        self.to_target_choice().map_or(Ok(()), |choice| check_target_choice(&choice, nodes))
     }
 
-    fn asks(&self) -> Asks {
-        self.choice().map_or_else(Asks::default, |choice| choice.asks())
+    fn role_query(&self) -> RoleQuery {
+        self.to_target_choice().map_or_else(RoleQuery::default, |choice| choice.required_roles())
     }
 
     /// Resolves the nodes that lose power. The fault is skipped unless at least one is running.
-    fn resolve(&self, scene: &Scene<'_>, cut: impl Fn(&str) -> Cut) -> Result<Resolved, Skipped> {
-        let choice = self.choice();
+    fn resolve(
+        &self,
+        context: &FaultContext<'_>,
+        cut: impl Fn(&str) -> PowerCut,
+    ) -> Result<ResolvedFault, SkipReason> {
+        let choice = self.to_target_choice();
         let (nodes, down) = match &choice {
             Some(choice) => {
-                let nodes = choice.settle(scene, unless_down(scene.now))?;
+                let nodes = choice.resolve(context, exclude_down(context.now))?;
                 (nodes.clone(), nodes)
             }
             // A node that is already down also loses its unsynced data and stays down, but is not
             // listed as a target, because no exit can be observed.
             None => (
-                scene
+                context
                     .nodes
                     .iter()
-                    .filter(|node| unless_down(scene.now)(node).is_none())
+                    .filter(|node| exclude_down(context.now)(node).is_none())
                     .cloned()
                     .collect(),
-                scene.nodes.to_vec(),
+                context.nodes.to_vec(),
             ),
         };
         if nodes.is_empty() {
-            return Err(Skipped("all nodes are already down".into()));
+            return Err(SkipReason("all nodes are already down".into()));
         }
         // A power cut is verified with probe data written just before it.
-        if let Some(node) = scene.disk_of(&down, Trouble::hides_a_power_cut) {
-            return Err(Skipped(format!(
+        if let Some(node) =
+            context.find_node_by_disk_fault(&down, DiskFaultState::prevents_power_cut_probe)
+        {
+            return Err(SkipReason(format!(
                 "another fault prevents the disk of {node} from storing data, so this fault \
                  cannot be verified"
             )));
         }
         let without_power = |node: &String| {
-            let trouble = Trouble { power: Some(cut(node)), ..Trouble::default() };
-            (node.clone(), trouble)
+            let fault_state =
+                DiskFaultState { power: Some(cut(node)), ..DiskFaultState::default() };
+            (node.clone(), fault_state)
         };
-        Ok(Resolved {
+        Ok(ResolvedFault {
             nodes,
-            key: choice.and_then(|choice| choice.key(scene.roles)),
-            state: State {
+            key: choice.and_then(|choice| choice.key_roles(context.roles)),
+            state: DesiredState {
                 disks: down.iter().map(without_power).gather(),
                 down: down.into_iter().gather(),
-                ..State::default()
+                ..DesiredState::default()
             },
         })
     }
@@ -209,8 +230,8 @@ macro_rules! aimed_by_hits {
             self.hits.order_mut()
         }
 
-        fn asks(&self) -> Asks {
-            self.hits.asks()
+        fn role_query(&self) -> RoleQuery {
+            self.hits.role_query()
         }
 
         fn validate(&self, nodes: &[String]) -> Result<(), String> {
@@ -219,28 +240,32 @@ macro_rules! aimed_by_hits {
     };
 }
 
-impl Family for Power {
+impl FaultBehaviour for PowerLossFault {
     fn info(&self) -> &'static FaultInfo {
         &POWER
     }
 
     aimed_by_hits!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        self.hits.resolve(scene, |_| Cut::Clean)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        self.hits.resolve(context, |_| PowerCut::Clean)
     }
 }
 
-impl Family for Torn {
+impl FaultBehaviour for TornWriteFault {
     fn info(&self) -> &'static FaultInfo {
         &TORN
     }
 
     aimed_by_hits!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let place =
-            |node: &str| scene.nodes.iter().position(|name| name == node).unwrap_or(0) as u64;
-        self.hits.resolve(scene, |node| Cut::Torn(self.seed.wrapping_add(place(node))))
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let index_of =
+            |node: &str| context.nodes.iter().position(|name| name == node).unwrap_or(0) as u64;
+        self.hits.resolve(context, |node| PowerCut::Torn(self.seed.wrapping_add(index_of(node))))
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{PowerLossFault as Power, PowerLossScope as Hits, TornWriteFault as Torn};

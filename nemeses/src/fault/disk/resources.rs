@@ -9,30 +9,30 @@ use std::num::NonZeroU64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{LIFE, troubled};
-use crate::disk::Trouble;
-use crate::fault::family::{Family, Scene, hits_target};
-use crate::fault::{Fault, FaultInfo, Mechanism, Resolved};
-use crate::target::{Skipped, TargetChoice};
+use super::{KILL_AND_RESTART, resolve_disk_fault};
+use crate::disk::DiskFaultState;
+use crate::fault::behaviour::{FaultBehaviour, FaultContext, hits_target};
+use crate::fault::{Fault, FaultInfo, FaultMechanism, ResolvedFault};
+use crate::target::{SkipReason, TargetChoice};
 
 pub(in crate::fault) const DISK_FULL: FaultInfo = FaultInfo {
     name: "disk-full",
     about: "fill a node's disk, so that writes fail until the node frees some space; healing \
          restarts the node if it has exited",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::DiskFull(DiskFull { target: dice.target() }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| Fault::DiskFull(DiskFullFault { target: dice.random_target() }),
 };
 
 pub(in crate::fault) const READ_ONLY: FaultInfo = FaultInfo {
     name: "read-only",
     about: "make a node's disk read-only (EROFS), as Linux does after a disk error; healing restarts \
          the node if it has exited",
-    needs: LIFE,
+    needs: KILL_AND_RESTART,
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
-    draw: |dice| Fault::ReadOnly(ReadOnly { target: dice.target() }),
+    mechanism: FaultMechanism::Disks,
+    draw: |dice| Fault::ReadOnly(ReadOnlyFault { target: dice.random_target() }),
 };
 
 pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
@@ -40,11 +40,11 @@ pub(in crate::fault) const DISK_RATE: FaultInfo = FaultInfo {
     about: "throttle a node's disk to a low throughput and to one operation at a time",
     needs: &[],
     nodes_min: 1,
-    mechanism: Mechanism::Disks,
+    mechanism: FaultMechanism::Disks,
     // Ranges from a busy shared volume to one that cannot keep up with a write-ahead log.
     draw: |dice| {
-        Fault::DiskRate(DiskRate {
-            target: dice.target(),
+        Fault::DiskRate(DiskRateFault {
+            target: dice.random_target(),
             kib_per_s: dice.between(2_048, 32).into(),
         })
     },
@@ -56,7 +56,8 @@ const KIB_PER_S_MAX: u64 = 16 << 20;
 /// Fills a disk, so that writes fail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct DiskFull {
+#[schemars(rename = "DiskFull")]
+pub struct DiskFullFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
@@ -64,7 +65,8 @@ pub struct DiskFull {
 /// Makes a disk read-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct ReadOnly {
+#[schemars(rename = "ReadOnly")]
+pub struct ReadOnlyFault {
     /// The target nodes.
     pub target: TargetChoice,
 }
@@ -72,56 +74,63 @@ pub struct ReadOnly {
 /// Limits the throughput of a disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct DiskRate {
+#[schemars(rename = "DiskRate")]
+pub struct DiskRateFault {
     /// The target nodes.
     pub target: TargetChoice,
     /// Combined read and write throughput, in KiB per second; at least 1.
     pub kib_per_s: u64,
 }
 
-impl Family for DiskFull {
+impl FaultBehaviour for DiskFullFault {
     fn info(&self) -> &'static FaultInfo {
         &DISK_FULL
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble { packed: true, ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state = DiskFaultState { packed: true, ..DiskFaultState::default() };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for ReadOnly {
+impl FaultBehaviour for ReadOnlyFault {
     fn info(&self) -> &'static FaultInfo {
         &READ_ONLY
     }
 
     hits_target!();
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble = Trouble { read_only: true, ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state = DiskFaultState { read_only: true, ..DiskFaultState::default() };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
 
-impl Family for DiskRate {
+impl FaultBehaviour for DiskRateFault {
     fn info(&self) -> &'static FaultInfo {
         &DISK_RATE
     }
 
     hits_target!();
 
-    fn check(&self) -> Result<(), String> {
+    fn validate_parameters(&self) -> Result<(), String> {
         match self.kib_per_s {
             1..=KIB_PER_S_MAX => Ok(()),
             rate => Err(format!("`kib_per_s` is {rate}; it must be from 1 to {KIB_PER_S_MAX}")),
         }
     }
 
-    fn resolve(&self, scene: &Scene<'_>) -> Result<Resolved, Skipped> {
-        let trouble =
-            Trouble { bytes_per_s: NonZeroU64::new(self.kib_per_s * 1_024), ..Trouble::default() };
-        troubled(&self.target, scene, trouble)
+    fn resolve(&self, context: &FaultContext<'_>) -> Result<ResolvedFault, SkipReason> {
+        let fault_state = DiskFaultState {
+            bytes_per_s: NonZeroU64::new(self.kib_per_s * 1_024),
+            ..DiskFaultState::default()
+        };
+        resolve_disk_fault(&self.target, context, fault_state)
     }
 }
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{DiskFullFault as DiskFull, DiskRateFault as DiskRate, ReadOnlyFault as ReadOnly};

@@ -7,34 +7,37 @@ use rand_chacha::ChaCha8Rng;
 
 use super::nodes;
 use crate::compose::Compose;
-use crate::fault::{Dice, Fault, Resolved};
-use crate::link::{Pair, Quality};
+use crate::fault::{Fault, FaultRng, ResolvedFault};
+use crate::link_quality::{DirectedLink, LinkQuality};
 use crate::partition;
-use crate::target::{Roles, Skipped};
-use crate::world::State;
+use crate::target::{ObservedRoles, SkipReason};
+use crate::world::DesiredState;
 
-fn fault(text: &str) -> Fault {
+fn parse_round_trip(text: &str) -> Fault {
     let fault: Fault = serde_json::from_str(text).unwrap();
     assert_eq!(serde_json::to_string(&fault).unwrap(), text);
     fault
 }
 
-fn resolve(fault: &Fault, now: &State) -> Result<Resolved, Skipped> {
-    let roles = Roles { leader: Some("n2".into()), ..Roles::default() };
-    fault.resolve(&nodes(3), now, &roles)
+fn resolve(fault: &Fault, current: &DesiredState) -> Result<ResolvedFault, SkipReason> {
+    let roles = ObservedRoles { leader: Some("n2".into()), ..ObservedRoles::default() };
+    fault.resolve(&nodes(3), current, &roles)
 }
 
-fn links(fault: &Fault) -> String {
-    let resolved = resolve(fault, &State::default()).unwrap();
+fn affected_links(fault: &Fault) -> String {
+    let resolved = resolve(fault, &DesiredState::default()).unwrap();
     let names: Vec<String> = resolved.state.links.keys().map(ToString::to_string).collect();
     names.join(" ")
 }
 
 #[test]
-fn hits_the_links_that_were_asked_for() {
+fn degrades_exactly_the_selected_links() {
     let slow = r#""quality":{"delay_us":50000}"#;
     let check = |on: &str, expected: &str| {
-        assert_eq!(links(&fault(&format!(r#"{{"delay":{{"on":{on},{slow}}}}}"#))), expected)
+        assert_eq!(
+            affected_links(&parse_round_trip(&format!(r#"{{"delay":{{"on":{on},{slow}}}}}"#))),
+            expected
+        )
     };
     check(r#""everywhere""#, "n1>n2 n1>n3 n2>n1 n2>n3 n3>n1 n3>n2");
     check(r#"{"links":["n1>n2","clients>n3"]}"#, "clients>n3 n1>n2");
@@ -45,7 +48,7 @@ fn hits_the_links_that_were_asked_for() {
 }
 
 #[test]
-fn names_the_word_that_is_wrong() {
+fn validation_errors_name_the_invalid_field() {
     let check = |text: &str, expected: &str| {
         let error = serde_json::from_str::<Fault>(text).unwrap().validate(&nodes(3)).unwrap_err();
         assert_eq!(error, expected, "{text}");
@@ -87,38 +90,44 @@ fn names_the_word_that_is_wrong() {
 }
 
 #[test]
-fn is_skipped_where_it_could_not_be_seen() {
-    let lossy = fault(r#"{"loss":{"on":{"around":{"node":"n1"}},"quality":{"loss_ppm":100000}}}"#);
-    let cut = State { cuts: partition::isolate("n1", &nodes(3)), ..State::default() };
+fn a_link_fault_is_skipped_if_it_would_have_no_observable_effect() {
+    let lossy = parse_round_trip(
+        r#"{"loss":{"on":{"around":{"node":"n1"}},"quality":{"loss_ppm":100000}}}"#,
+    );
+    let cut = DesiredState { cuts: partition::isolate("n1", &nodes(3)), ..DesiredState::default() };
     assert_eq!(
         resolve(&lossy, &cut).unwrap_err().0,
         "another fault has already cut all of these links"
     );
-    let half_cut =
-        State { cuts: partition::one_way(&["n1".into()], &nodes(3)), ..State::default() };
+    let half_cut = DesiredState {
+        cuts: partition::one_way(&["n1".into()], &nodes(3)),
+        ..DesiredState::default()
+    };
     assert!(resolve(&lossy, &half_cut).is_ok(), "the way back can be seen");
-    let reset = fault(r#"{"reset":{"on":{"around":{"node":"n1"}},"quality":{"resets":1}}}"#);
+    let reset =
+        parse_round_trip(r#"{"reset":{"on":{"around":{"node":"n1"}},"quality":{"resets":1}}}"#);
     assert_eq!(
         resolve(&reset, &half_cut).unwrap_err().0,
         "another fault has already cut all of these links"
     );
 
-    let narrow = fault(r#"{"mtu":{"on":{"from":{"node":"n1"}},"quality":{"mtu":1000}}}"#);
-    let now = resolve(&narrow, &State::default()).unwrap().state;
+    let narrow =
+        parse_round_trip(r#"{"mtu":{"on":{"from":{"node":"n1"}},"quality":{"mtu":1000}}}"#);
+    let current = resolve(&narrow, &DesiredState::default()).unwrap().state;
     assert_eq!(
-        resolve(&narrow, &now).unwrap_err().0,
+        resolve(&narrow, &current).unwrap_err().0,
         "other faults already degrade these links at least as much"
     );
-    let more = resolve(&lossy, &resolve(&lossy, &State::default()).unwrap().state);
+    let more = resolve(&lossy, &resolve(&lossy, &DesiredState::default()).unwrap().state);
     assert!(more.is_ok(), "two that lose a tenth each lose more than one");
 }
 
 #[test]
-fn a_second_reset_is_another_reset() {
-    let reset = fault(r#"{"reset":{"on":"everywhere","quality":{"resets":1}}}"#);
-    let mut now = resolve(&reset, &State::default()).unwrap().state;
-    now.and(&resolve(&reset, &now).unwrap().state);
-    assert_eq!(now.links[&Pair::new("n1", "n2")].resets, 2);
+fn a_second_reset_increments_the_reset_count() {
+    let reset = parse_round_trip(r#"{"reset":{"on":"everywhere","quality":{"resets":1}}}"#);
+    let mut current = resolve(&reset, &DesiredState::default()).unwrap().state;
+    current.and(&resolve(&reset, &current).unwrap().state);
+    assert_eq!(current.links[&DirectedLink::new("n1", "n2")].resets, 2);
 }
 
 #[test]
@@ -126,10 +135,13 @@ fn a_swizzle_cuts_one_by_one_then_all_and_heals_in_another_order() {
     let mut rng = ChaCha8Rng::seed_from_u64(5);
     let mut reordered = 0;
     for _ in 0..50 {
-        let fault = Fault::draw("swizzle", &mut Dice::new(&nodes(5), &[], &mut rng));
-        let state = fault.resolve(&nodes(5), &State::default(), &Roles::default()).unwrap().state;
+        let fault = Fault::generate("swizzle", &mut FaultRng::new(&nodes(5), &[], &mut rng));
+        let state = fault
+            .resolve(&nodes(5), &DesiredState::default(), &ObservedRoles::default())
+            .unwrap()
+            .state;
         let gates = state.links.iter().map(|(pair, quality)| (pair, quality.flap.unwrap()));
-        let both_ways = |pair: &Pair| state.links[pair] == state.links[&pair.back()];
+        let both_ways = |pair: &DirectedLink| state.links[pair] == state.links[&pair.reversed()];
         let one_way: Vec<_> = gates
             .filter(|(pair, _)| both_ways(pair) && pair.from < pair.to)
             .map(|(_, gate)| gate)
@@ -148,18 +160,18 @@ fn a_swizzle_cuts_one_by_one_then_all_and_heals_in_another_order() {
 }
 
 #[test]
-fn a_kind_may_set_its_own_part_and_nothing_else() {
-    let whole = Quality {
+fn a_link_fault_rejects_quality_fields_of_other_kinds() {
+    let mixed = LinkQuality {
         delay_us: 50_000,
         loss_ppm: 100_000,
         mtu: Some(1000),
         refuse: true,
-        ..Quality::default()
+        ..LinkQuality::default()
     };
     for kind in ["delay", "loss", "mtu", "reset"] {
         let text = format!(
             r#"{{"{kind}":{{"on":"everywhere","quality":{}}}}}"#,
-            serde_json::to_string(&whole).unwrap()
+            serde_json::to_string(&mixed).unwrap()
         );
         assert!(
             serde_json::from_str::<Fault>(&text).unwrap().validate(&nodes(3)).is_err(),

@@ -1,12 +1,12 @@
 //! Tests that span all fault kinds.
 
 mod domains;
-mod draws;
+mod generation;
+mod groups;
 mod links;
+mod recorded_targets;
 mod rules;
-mod several;
 mod spares;
-mod struck;
 
 fn nodes(n: usize) -> Vec<String> {
     (1..=n).map(|number| format!("n{number}")).collect()

@@ -4,27 +4,27 @@ use std::collections::BTreeSet;
 
 use super::nodes;
 use crate::capability::Capability;
-use crate::fault::member::Shrink;
-use crate::fault::partition::{Partition, Shape};
-use crate::fault::process::{Kill, Pause};
-use crate::fault::{Asks, FAULTS, Fault, Pulse};
+use crate::fault::member::ShrinkFault;
+use crate::fault::partition::{PartitionFault, PartitionShape};
+use crate::fault::process::{KillFault, PauseFault};
+use crate::fault::{DutyCycle, FAULTS, Fault, RoleQuery};
 use crate::partition;
-use crate::target::{KeyRoles, Roles, TargetChoice};
-use crate::world::State;
+use crate::target::{KeyRoles, ObservedRoles, TargetChoice};
+use crate::world::DesiredState;
 
-fn served(coordinator: Option<&str>) -> Roles {
+fn roles_with_key(coordinator: Option<&str>) -> ObservedRoles {
     let key =
         KeyRoles { key: "k3".into(), coordinator: coordinator.map(Into::into), replicas: nodes(3) };
-    Roles { leader: Some("n2".into()), key: Some(key), ..Roles::default() }
+    ObservedRoles { leader: Some("n2".into()), key: Some(key), ..ObservedRoles::default() }
 }
 
 fn pause_any() -> Fault {
-    Fault::Pause(Pause { target: TargetChoice::Any { order: nodes(3) } })
+    Fault::Pause(PauseFault { target: TargetChoice::Any { order: nodes(3) } })
 }
 
 #[test]
-fn only_what_nobody_can_notice_is_beyond_what_systems_promise() {
-    let beyond = FAULTS.iter().filter(|info| info.is_beyond_promises()).map(|info| info.name);
+fn only_undetectable_faults_exceed_what_systems_guarantee() {
+    let beyond = FAULTS.iter().filter(|info| info.is_outside_fault_model()).map(|info| info.name);
     assert_eq!(
         beyond.collect::<Vec<_>>(),
         ["lying-fsync", "corrupt-past-checksum", "bit-rot", "misdirected-write"]
@@ -32,13 +32,15 @@ fn only_what_nobody_can_notice_is_beyond_what_systems_promise() {
 }
 
 #[test]
-fn is_written_with_the_kind_outside() {
-    let fault = Fault::Partition(Partition { shape: Shape::OneWay { muted: vec!["n3".into()] } });
+fn a_fault_is_serialised_with_its_kind_as_the_external_tag() {
+    let fault = Fault::Partition(PartitionFault {
+        shape: PartitionShape::OneWay { muted: vec!["n3".into()] },
+    });
     let text = serde_json::to_string(&fault).unwrap();
     assert_eq!(text, r#"{"partition":{"shape":{"one-way":{"muted":["n3"]}}}}"#);
     assert_eq!(serde_json::from_str::<Fault>(&text).unwrap(), fault);
     assert_eq!(
-        serde_json::to_string(&Fault::Kill(Kill { target: TargetChoice::Leader })).unwrap(),
+        serde_json::to_string(&Fault::Kill(KillFault { target: TargetChoice::Leader })).unwrap(),
         r#"{"kill":{"target":"leader"}}"#
     );
     let typo = r#"{"kill":{"target":{"any":{"ordre":["n1"]}}}}"#;
@@ -46,60 +48,65 @@ fn is_written_with_the_kind_outside() {
 }
 
 #[test]
-fn takes_the_first_node_that_is_up() {
-    let now = State {
+fn any_targets_the_first_eligible_node() {
+    let current = DesiredState {
         down: BTreeSet::from(["n1".into()]),
         paused: BTreeSet::from(["n2".into()]),
-        ..State::default()
+        ..DesiredState::default()
     };
-    let resolved = pause_any().resolve(&nodes(3), &now, &Roles::default()).unwrap();
+    let resolved = pause_any().resolve(&nodes(3), &current, &ObservedRoles::default()).unwrap();
     assert_eq!(
         serde_json::to_string(&resolved).unwrap(),
         r#"{"nodes":["n3"],"state":{"paused":["n3"]}}"#
     );
-    let kill = Fault::Kill(Kill { target: TargetChoice::Any { order: nodes(3) } });
+    let kill = Fault::Kill(KillFault { target: TargetChoice::Any { order: nodes(3) } });
     assert_eq!(
-        kill.resolve(&nodes(3), &now, &Roles::default()).unwrap().nodes,
+        kill.resolve(&nodes(3), &current, &ObservedRoles::default()).unwrap().nodes,
         ["n2"],
         "a paused node can be killed"
     );
 }
 
 #[test]
-fn says_why_nobody_was_hit() {
-    let all_down = State { down: nodes(3).into_iter().collect(), ..State::default() };
-    let skipped = |fault: Fault, roles: &Roles| {
+fn a_skipped_fault_explains_why_no_node_was_targeted() {
+    let all_down = DesiredState { down: nodes(3).into_iter().collect(), ..DesiredState::default() };
+    let skipped = |fault: Fault, roles: &ObservedRoles| {
         fault.resolve(&nodes(3), &all_down, roles).unwrap_err().to_string()
     };
     assert_eq!(
-        skipped(pause_any(), &Roles::default()),
+        skipped(pause_any(), &ObservedRoles::default()),
         "no node can be targeted: n1 is already down"
     );
     assert_eq!(
-        skipped(Fault::Kill(Kill { target: TargetChoice::Node("n2".into()) }), &Roles::default()),
+        skipped(
+            Fault::Kill(KillFault { target: TargetChoice::Node("n2".into()) }),
+            &ObservedRoles::default()
+        ),
         "node n2 is already down"
     );
     assert_eq!(
-        skipped(Fault::Kill(Kill { target: TargetChoice::Leader }), &Roles::default()),
+        skipped(Fault::Kill(KillFault { target: TargetChoice::Leader }), &ObservedRoles::default()),
         "no node reports itself as the leader"
     );
     let coordinator = TargetChoice::Coordinator { key_pick: 1, order: nodes(3) };
     assert_eq!(
-        skipped(Fault::Kill(Kill { target: coordinator }), &Roles::default()),
+        skipped(Fault::Kill(KillFault { target: coordinator }), &ObservedRoles::default()),
         "the fault targets the coordinator or replicas of a key, but no key is in use yet"
     );
     assert_eq!(
-        skipped(Fault::Kill(Kill { target: TargetChoice::Leader }), &served(None)),
+        skipped(Fault::Kill(KillFault { target: TargetChoice::Leader }), &roles_with_key(None)),
         "leader n2 is already down"
     );
 }
 
 #[test]
-fn the_order_decides_who_coordinates_and_which_replicas_are_lost() {
+fn the_order_decides_the_coordinator_and_which_replicas_are_cut() {
     let order = ["n5", "n3", "n1", "n2", "n4"].map(String::from).to_vec();
-    let fault = Fault::Partition(Partition { shape: Shape::CutCoordinator { key_pick: 9, order } });
-    assert_eq!(fault.asks(), Asks::servers_of(9));
-    let free = fault.resolve(&nodes(5), &State::default(), &served(None)).unwrap();
+    let fault = Fault::Partition(PartitionFault {
+        shape: PartitionShape::CutCoordinator { key_pick: 9, order },
+    });
+    assert_eq!(fault.role_query(), RoleQuery::for_key(9));
+    let free = fault.resolve(&nodes(5), &DesiredState::default(), &roles_with_key(None)).unwrap();
     assert_eq!(
         (&free.nodes[..], &free.state.cuts),
         (
@@ -107,7 +114,8 @@ fn the_order_decides_who_coordinates_and_which_replicas_are_lost() {
             &partition::cut_coordinator("n5", &["n3", "n1", "n2"].map(String::from))
         )
     );
-    let fixed = fault.resolve(&nodes(5), &State::default(), &served(Some("n1"))).unwrap();
+    let fixed =
+        fault.resolve(&nodes(5), &DesiredState::default(), &roles_with_key(Some("n1"))).unwrap();
     assert_eq!(
         fixed.state.cuts,
         partition::cut_coordinator("n1", &["n3", "n1", "n2"].map(String::from))
@@ -116,7 +124,7 @@ fn the_order_decides_who_coordinates_and_which_replicas_are_lost() {
 }
 
 #[test]
-fn names_the_word_that_is_wrong() {
+fn validation_errors_name_the_invalid_field() {
     let check = |fault: &str, expected: &str| {
         let fault: Fault = serde_json::from_str(fault).unwrap();
         assert_eq!(fault.validate(&nodes(3)).unwrap_err(), expected);
@@ -143,10 +151,11 @@ fn names_the_word_that_is_wrong() {
 }
 
 #[test]
-fn who_is_killed_for_want_of_memory_stays_down_until_the_heal() {
+fn an_oom_killed_node_stays_down_until_the_heal() {
     let fault: Fault =
         serde_json::from_str(r#"{"memory":{"target":{"node":"n2"},"spare_kib":64}}"#).unwrap();
-    let resolved = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap();
+    let resolved =
+        fault.resolve(&nodes(3), &DesiredState::default(), &ObservedRoles::default()).unwrap();
     assert_eq!(
         serde_json::to_string(&resolved).unwrap(),
         r#"{"nodes":["n2"],"state":{"down":["n2"],"limits":{"n2":{"spare_memory_kib":64}}}}"#
@@ -154,30 +163,34 @@ fn who_is_killed_for_want_of_memory_stays_down_until_the_heal() {
 }
 
 #[test]
-fn a_limit_that_is_there_already_is_not_set_twice() {
+fn an_active_limit_is_not_set_twice() {
     let fault: Fault =
         serde_json::from_str(r#"{"cpu":{"target":{"node":"n2"},"percent":5}}"#).unwrap();
-    let now = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap().state;
-    let skipped = fault.resolve(&nodes(3), &now, &Roles::default()).unwrap_err();
+    let current = fault
+        .resolve(&nodes(3), &DesiredState::default(), &ObservedRoles::default())
+        .unwrap()
+        .state;
+    let skipped = fault.resolve(&nodes(3), &current, &ObservedRoles::default()).unwrap_err();
     assert_eq!(skipped.to_string(), "node n2 is already under a resource limit");
 }
 
 #[test]
-fn a_storm_beats_and_a_kill_does_not() {
+fn a_restart_storm_has_a_duty_cycle_and_a_kill_does_not() {
     let storm: Fault =
         serde_json::from_str(r#"{"restart-storm":{"target":"leader","up_ms":50,"down_ms":5}}"#)
             .unwrap();
-    assert_eq!(storm.pulse(), Some(Pulse { on_ms: 5, off_ms: 50 }));
+    assert_eq!(storm.pulse(), Some(DutyCycle { on_ms: 5, off_ms: 50 }));
     let kill: Fault = serde_json::from_str(r#"{"kill":{"target":"leader"}}"#).unwrap();
     assert_eq!(kill.pulse(), None);
 }
 
 #[test]
-fn a_clock_fault_is_written_by_its_shape_and_asks_for_a_skew() {
+fn a_clock_fault_is_serialised_by_shape_and_resolves_to_a_skew() {
     let text = r#"{"clock":{"target":{"node":"n2"},"shape":{"jump":{"offset_ms":-2500}}}}"#;
     let fault: Fault = serde_json::from_str(text).unwrap();
     assert_eq!(serde_json::to_string(&fault).unwrap(), text);
-    let resolved = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap();
+    let resolved =
+        fault.resolve(&nodes(3), &DesiredState::default(), &ObservedRoles::default()).unwrap();
     assert_eq!(
         serde_json::to_string(&resolved).unwrap(),
         r#"{"nodes":["n2"],"state":{"clocks":{"n2":{"offset_ms":-2500}}}}"#
@@ -192,39 +205,42 @@ fn a_clock_fault_is_written_by_its_shape_and_asks_for_a_skew() {
             (Ok(()), text)
         );
     }
-    let nothing: Fault =
+    let no_effect: Fault =
         serde_json::from_str(r#"{"clock":{"target":"leader","shape":{"drift":{"ppm":0}}}}"#)
             .unwrap();
-    assert_eq!(nothing.validate(&nodes(3)).unwrap_err(), "these clock settings have no effect");
-    let stranger: Fault =
+    assert_eq!(no_effect.validate(&nodes(3)).unwrap_err(), "these clock settings have no effect");
+    let unknown_node: Fault =
         serde_json::from_str(r#"{"clock":{"target":{"node":"n9"},"shape":"freeze"}}"#).unwrap();
-    assert!(stranger.validate(&nodes(3)).unwrap_err().contains("`n9`"));
+    assert!(unknown_node.validate(&nodes(3)).unwrap_err().contains("`n9`"));
 }
 
 #[test]
-fn a_follower_is_whoever_is_up_and_does_not_lead() {
+fn a_follower_is_any_running_node_other_than_the_leader() {
     let fault: Fault =
         serde_json::from_str(r#"{"kill":{"target":{"follower":{"order":["n2","n1","n3"]}}}}"#)
             .unwrap();
-    assert!(fault.asks().leader);
-    let mut now = State::default();
-    let hit = |now: &State| fault.resolve(&nodes(3), now, &served(None)).unwrap().nodes;
-    assert_eq!(hit(&now), ["n1"], "n2 leads");
-    now.down.insert("n1".into());
-    assert_eq!(hit(&now), ["n3"]);
+    assert!(fault.role_query().leader);
+    let mut current = DesiredState::default();
+    let targets = |current: &DesiredState| {
+        fault.resolve(&nodes(3), current, &roles_with_key(None)).unwrap().nodes
+    };
+    assert_eq!(targets(&current), ["n1"], "n2 leads");
+    current.down.insert("n1".into());
+    assert_eq!(targets(&current), ["n3"]);
     assert!(
-        fault.resolve(&nodes(3), &now, &Roles::default()).is_err(),
+        fault.resolve(&nodes(3), &current, &ObservedRoles::default()).is_err(),
         "without a leader nobody follows"
     );
 }
 
 #[test]
-fn the_source_of_an_event_is_hit_if_there_was_one() {
+fn source_targets_the_triggering_node_if_there_is_one() {
     let fault: Fault = serde_json::from_str(r#"{"kill":{"target":"source"}}"#).unwrap();
-    let source = Roles { source: Some("n3".into()), ..Roles::default() };
-    let resolved = fault.resolve(&nodes(3), &State::default(), &source).unwrap();
+    let source = ObservedRoles { source: Some("n3".into()), ..ObservedRoles::default() };
+    let resolved = fault.resolve(&nodes(3), &DesiredState::default(), &source).unwrap();
     assert_eq!(resolved.nodes, ["n3"]);
-    let skipped = fault.resolve(&nodes(3), &State::default(), &Roles::default()).unwrap_err();
+    let skipped =
+        fault.resolve(&nodes(3), &DesiredState::default(), &ObservedRoles::default()).unwrap_err();
     assert_eq!(
         skipped.to_string(),
         "the fault's target is `source` (the node that triggered the fault), but no node \
@@ -233,74 +249,90 @@ fn the_source_of_an_event_is_hit_if_there_was_one() {
 }
 
 #[test]
-fn a_candidate_is_hit_while_there_is_one() {
-    let fault = Fault::Pause(Pause { target: TargetChoice::Candidate });
-    assert!(fault.asks().candidate && fault.asks().needs() == [Capability::Candidates]);
-    let roles = |candidate: Option<&str>| Roles {
+fn candidate_targets_an_election_candidate_if_there_is_one() {
+    let fault = Fault::Pause(PauseFault { target: TargetChoice::Candidate });
+    assert!(
+        fault.role_query().candidate
+            && fault.role_query().required_capabilities() == [Capability::Candidates]
+    );
+    let roles = |candidate: Option<&str>| ObservedRoles {
         candidate: candidate.map(str::to_owned),
-        ..Roles::default()
+        ..ObservedRoles::default()
     };
-    let hit = fault.resolve(&nodes(3), &State::default(), &roles(Some("n2"))).unwrap();
-    assert_eq!((&hit.nodes[..], hit.state.paused.contains("n2")), (&["n2".to_owned()][..], true));
-    let nobody = fault.resolve(&nodes(3), &State::default(), &roles(None)).unwrap_err();
-    assert_eq!(nobody.to_string(), "no node is an election candidate");
-    let paused = hit.state;
+    let resolved = fault.resolve(&nodes(3), &DesiredState::default(), &roles(Some("n2"))).unwrap();
+    assert_eq!(
+        (&resolved.nodes[..], resolved.state.paused.contains("n2")),
+        (&["n2".to_owned()][..], true)
+    );
+    let no_candidate =
+        fault.resolve(&nodes(3), &DesiredState::default(), &roles(None)).unwrap_err();
+    assert_eq!(no_candidate.to_string(), "no node is an election candidate");
+    let paused = resolved.state;
     let again = fault.resolve(&nodes(3), &paused, &roles(Some("n2"))).unwrap_err();
     assert_eq!(again.to_string(), "candidate n2 is already paused");
 }
 
 #[test]
-fn the_newest_log_is_that_of_the_highest_term_and_then_of_the_highest_index() {
-    let fault = Fault::Kill(Kill {
+fn newest_compares_logs_by_term_and_then_by_index() {
+    let fault = Fault::Kill(KillFault {
         target: TargetChoice::Newest { order: ["n3", "n1", "n2"].map(String::from).to_vec() },
     });
-    assert!(fault.asks().logs && fault.asks().needs() == [Capability::Logs]);
-    let hit = |logs: &[(&str, (u64, u64))], now: &State| {
-        let roles = Roles {
+    assert!(
+        fault.role_query().logs && fault.role_query().required_capabilities() == [Capability::Logs]
+    );
+    let target = |logs: &[(&str, (u64, u64))], current: &DesiredState| {
+        let roles = ObservedRoles {
             logs: logs.iter().map(|(node, log)| ((*node).to_owned(), *log)).collect(),
-            ..Roles::default()
+            ..ObservedRoles::default()
         };
-        let resolved = fault.resolve(&nodes(3), now, &roles);
+        let resolved = fault.resolve(&nodes(3), current, &roles);
         resolved.map_or_else(|skipped| skipped.to_string(), |resolved| resolved.nodes.concat())
     };
-    let well = State::default();
-    assert_eq!(hit(&[("n1", (2, 9)), ("n2", (3, 1)), ("n3", (2, 80))], &well), "n2");
+    let healthy = DesiredState::default();
+    assert_eq!(target(&[("n1", (2, 9)), ("n2", (3, 1)), ("n3", (2, 80))], &healthy), "n2");
     assert_eq!(
-        hit(&[("n1", (3, 9)), ("n2", (3, 9)), ("n3", (3, 8))], &well),
+        target(&[("n1", (3, 9)), ("n2", (3, 9)), ("n3", (3, 8))], &healthy),
         "n1",
         "of two the first in the order"
     );
-    assert_eq!(hit(&[], &well), "no node reports the length of its log");
-    let down = State { down: BTreeSet::from(["n2".into()]), ..State::default() };
+    assert_eq!(target(&[], &healthy), "no node reports the length of its log");
+    let down = DesiredState { down: BTreeSet::from(["n2".into()]), ..DesiredState::default() };
     let only = [("n2", (3, 1)), ("n1", (2, 9)), ("n3", (2, 9))];
     assert_eq!(
-        hit(&only, &down),
+        target(&only, &down),
         "no node can be targeted: n3 is not the node with the most recent log"
     );
 }
 
 #[test]
-fn a_cluster_shrinks_to_nodes_that_run_and_never_twice_at_once() {
+fn shrink_keeps_running_nodes_and_never_overlaps_another_shrink() {
     let shrink = |order: &[&str], to| {
-        Fault::Shrink(Shrink { order: order.iter().map(|node| (*node).to_owned()).collect(), to })
+        Fault::Shrink(ShrinkFault {
+            order: order.iter().map(|node| (*node).to_owned()).collect(),
+            to,
+        })
     };
     let fault = shrink(&["n4", "n2", "n5", "n1", "n3"], 2);
-    let gone = |now: &State| {
-        fault.resolve(&nodes(5), now, &Roles::default()).map(|resolved| resolved.state.removed)
+    let removed = |current: &DesiredState| {
+        fault
+            .resolve(&nodes(5), current, &ObservedRoles::default())
+            .map(|resolved| resolved.state.removed)
     };
     let names =
         |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
-    assert_eq!(gone(&State::default()).unwrap(), names(&["n1", "n3", "n5"]));
-    let away = State { down: names(&["n4"]), paused: names(&["n2"]), ..State::default() };
-    assert_eq!(gone(&away).unwrap(), names(&["n2", "n3", "n4"]), "n5 and n1 stay");
-    let only_one_runs = State { down: names(&["n1", "n2", "n3", "n4"]), ..State::default() };
+    assert_eq!(removed(&DesiredState::default()).unwrap(), names(&["n1", "n3", "n5"]));
+    let unavailable =
+        DesiredState { down: names(&["n4"]), paused: names(&["n2"]), ..DesiredState::default() };
+    assert_eq!(removed(&unavailable).unwrap(), names(&["n2", "n3", "n4"]), "n5 and n1 stay");
+    let only_one_runs =
+        DesiredState { down: names(&["n1", "n2", "n3", "n4"]), ..DesiredState::default() };
     assert_eq!(
-        gone(&only_one_runs).unwrap_err().to_string(),
+        removed(&only_one_runs).unwrap_err().to_string(),
         "the fault would shrink the cluster to 2 members, but only 1 of the members that could \
          remain are running"
     );
-    let shrunk = State { removed: names(&["n3"]), ..State::default() };
-    assert!(gone(&shrunk).unwrap_err().to_string().starts_with("another fault has removed n3"));
+    let shrunk = DesiredState { removed: names(&["n3"]), ..DesiredState::default() };
+    assert!(removed(&shrunk).unwrap_err().to_string().starts_with("another fault has removed n3"));
     let refused = |fault: Fault| fault.validate(&nodes(3)).unwrap_err();
     assert_eq!(refused(shrink(&["n1", "n2", "n3"], 3)), "`to` is 3; it must be from 1 to 2");
     assert_eq!(refused(shrink(&["n1", "n2", "n3"], 0)), "`to` is 0; it must be from 1 to 2");

@@ -3,31 +3,33 @@
 
 use std::collections::BTreeSet;
 
-use super::super::process::Process;
-use super::{Cluster, EPOCH_NS, Happening, Notice};
-use crate::core::{Core, Event};
+use super::super::process::SimProcess;
+use super::{EPOCH_NS, SimCluster, SimEvent, SimNotification};
+use crate::core::{CoreEvent, StoreCore};
 use crate::members::NodeIndex;
 
-impl<C: Core> Cluster<C> {
+impl<C: StoreCore> SimCluster<C> {
     /// Starts the next incarnation of a node from its disk. Does nothing if the node is up.
     pub fn start(&mut self, at: NodeIndex) {
-        let core_life = self.node(at).life + 1;
-        let core = (self.make)(at, core_life);
+        let incarnation = self.node(at).incarnation + 1;
+        let core = (self.make_core)(at, incarnation);
         let node = self.node_mut(at);
         if node.process.is_some() {
             return;
         }
-        node.life = core_life;
+        node.incarnation = incarnation;
         let disk = node.disk.clone();
         self.counts.starts += 1;
-        match Process::start(core, self.counts.starts, disk) {
-            Err(reason) => self.notices.push_back(Notice::Exited { node: at, reason }),
+        match SimProcess::start(core, self.counts.starts, disk) {
+            Err(reason) => {
+                self.notifications.push_back(SimNotification::Exited { node: at, reason })
+            }
             Ok((process, replayed)) => {
                 self.node_mut(at).process = Some(process);
                 self.counts.replayed += replayed;
-                self.step(at, Event::Start { mono_offset_ns: 0 });
+                self.step(at, CoreEvent::Start { mono_offset_ns: 0 });
                 for peer in self.nodes().filter(|peer| *peer != at) {
-                    self.link_up(at, peer);
+                    self.connect_nodes(at, peer);
                 }
             }
         }
@@ -36,7 +38,7 @@ impl<C: Core> Cluster<C> {
     /// Kills a node as in a power loss: an arbitrary part of its unsynced writes is lost.
     pub fn kill(&mut self, at: NodeIndex) {
         if self.node_mut(at).process.take().is_some() {
-            self.nodes[usize::from(at.0)].disk.crash(&mut self.disks);
+            self.nodes[usize::from(at.0)].disk.crash(&mut self.disk_rng);
         }
     }
 
@@ -57,10 +59,10 @@ impl<C: Core> Cluster<C> {
         for inbound in process.resume() {
             self.deliver(at, inbound);
         }
-        self.wake_later(at);
+        self.schedule_wake(at);
         // Peers drop their links to a silent node, so they reconnect now.
         for peer in self.nodes().filter(|peer| *peer != at) {
-            self.link_up(at, peer);
+            self.connect_nodes(at, peer);
         }
     }
 
@@ -94,13 +96,13 @@ impl<C: Core> Cluster<C> {
                 }
             }
         }
-        healed.into_iter().for_each(|(one, other)| self.link_up(one, other));
+        healed.into_iter().for_each(|(one, other)| self.connect_nodes(one, other));
     }
 
     fn heal(&mut self, from: NodeIndex, to: NodeIndex) {
         for letter in self.network.heal(from, to) {
-            let delay_ns = self.network.delay_ns(&self.world);
-            self.enter(delay_ns, Happening::Letter(letter));
+            let delay_ns = self.network.sample_delay_ns(&self.environment);
+            self.schedule_after(delay_ns, SimEvent::Message(letter));
         }
     }
 }

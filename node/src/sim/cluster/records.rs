@@ -1,19 +1,19 @@
 //! Records the trace events of simulated nodes and feeds them into the run's digest.
 
-use super::super::trace::TraceEntry;
-use super::Cluster;
-use crate::core::{Core, Event, Stamp};
+use super::super::trace::SimTraceEntry;
+use super::SimCluster;
+use crate::core::{CoreEvent, FrameStamp, StoreCore};
 use crate::members::NodeIndex;
-use crate::trace::TraceEvent;
+use crate::trace::NodeTraceEvent;
 
-impl<C: Core> Cluster<C> {
+impl<C: StoreCore> SimCluster<C> {
     /// Adds an event emitted by a core to the digest and, if traces are kept, to the node's trace.
-    pub(super) fn record(&mut self, at: NodeIndex, event: TraceEvent) {
-        self.digest.take(&(at, self.node(at).life));
-        self.digest.take(&event);
-        if self.world.keeps_traces {
-            let lamport = self.process(at).lamport.tick();
-            self.push_entry(at, lamport, event);
+    pub(super) fn record_event(&mut self, at: NodeIndex, event: NodeTraceEvent) {
+        self.digest.update(&(at, self.node(at).incarnation));
+        self.digest.update(&event);
+        if self.environment.keeps_traces {
+            let lamport = self.process_mut(at).lamport.tick();
+            self.push_trace_entry(at, lamport, event);
         }
     }
 
@@ -26,11 +26,11 @@ impl<C: Core> Cluster<C> {
         message: &C::Message,
         lamport: u64,
     ) {
-        if self.world.keeps_traces {
-            let incarnation = self.node(from).life;
-            let stamp = Stamp { incarnation, lamport };
-            if let Some(event) = self.process(from).core().sent(to, message, stamp) {
-                self.push_entry(from, lamport, event);
+        if self.environment.keeps_traces {
+            let incarnation = self.node(from).incarnation;
+            let stamp = FrameStamp { incarnation, lamport };
+            if let Some(event) = self.process_mut(from).core().sent(to, message, stamp) {
+                self.push_trace_entry(from, lamport, event);
             }
         }
     }
@@ -39,23 +39,23 @@ impl<C: Core> Cluster<C> {
     pub(super) fn record_received(
         &mut self,
         at: NodeIndex,
-        stamp: Stamp,
-        event: &Event<C::Message>,
+        stamp: FrameStamp,
+        event: &CoreEvent<C::Message>,
     ) {
-        if let Event::Message { from, message } = event
-            && self.world.keeps_traces
-            && let Some(event) = self.process(at).core().received(*from, message, stamp)
+        if let CoreEvent::Message { from, message } = event
+            && self.environment.keeps_traces
+            && let Some(event) = self.process_mut(at).core().received(*from, message, stamp)
         {
-            let lamport = self.process(at).lamport.tick();
-            self.push_entry(at, lamport, event);
+            let lamport = self.process_mut(at).lamport.tick();
+            self.push_trace_entry(at, lamport, event);
         }
     }
 
-    pub(super) fn push_entry(&mut self, at: NodeIndex, lamport: u64, event: TraceEvent) {
-        let (mono_ns, incarnation) = (self.now_ns, self.node(at).life);
-        let process = self.process(at);
+    pub(super) fn push_trace_entry(&mut self, at: NodeIndex, lamport: u64, event: NodeTraceEvent) {
+        let (mono_ns, incarnation) = (self.now_ns, self.node(at).incarnation);
+        let process = self.process_mut(at);
         let seq = process.next_seq;
         process.next_seq += 1;
-        self.node_mut(at).trace.push(TraceEntry { incarnation, seq, mono_ns, lamport, event });
+        self.node_mut(at).trace.push(SimTraceEntry { incarnation, seq, mono_ns, lamport, event });
     }
 }

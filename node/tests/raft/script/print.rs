@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use serde_json::Value;
-use squall_node::core::Core;
+use squall_node::core::StoreCore;
 use squall_node::members::NodeIndex;
-use squall_node::trace::RaftEvent;
+use squall_node::trace::RaftNodeEvent;
 
-use super::World;
+use super::RaftScriptRunner;
 
 /// The event kinds that are still printed in `quiet` mode.
 const DECISIONS: [&str; 9] = [
@@ -22,19 +22,19 @@ const DECISIONS: [&str; 9] = [
     "read",
 ];
 
-impl World {
-    pub(super) fn print_event(&mut self, at: NodeIndex, event: &RaftEvent) {
-        self.follow_log(at, event);
-        let Value::Object(members) = serde_json::to_value(event).unwrap() else {
+impl RaftScriptRunner {
+    pub(super) fn print_event(&mut self, at: NodeIndex, event: &RaftNodeEvent) {
+        self.track_log_terms(at, event);
+        let Value::Object(fields) = serde_json::to_value(event).unwrap() else {
             panic!("an event is an object");
         };
-        let kind = members["kind"].as_str().unwrap().to_owned();
+        let kind = fields["kind"].as_str().unwrap().to_owned();
         let is_noise = kind == "health"
-            || members.get("m").is_some_and(|m| m.as_str().unwrap().starts_with("heartbeat"));
+            || fields.get("m").is_some_and(|m| m.as_str().unwrap().starts_with("heartbeat"));
         if is_noise || self.is_quiet && !DECISIONS.contains(&kind.as_str()) {
             return;
         }
-        write!(self.output, "{} {kind}", self.cluster.book.name(at)).unwrap();
+        write!(self.output, "{} {kind}", self.cluster.members.name(at)).unwrap();
         let hidden = |name: &str| {
             let is_fixed = kind == "raft_start"
                 && ["reads", "sessions", "snapshot_every", "mono_offset_ns", "members"]
@@ -42,8 +42,9 @@ impl World {
             let is_fixed = is_fixed || name.ends_with("_ms");
             is_fixed || ["kind", "digest", "state_hash", "id", "begun_ns"].contains(&name)
         };
-        for (name, value) in
-            ordered(event).into_iter().filter(|(name, value)| !hidden(name) && !value.is_null())
+        for (name, value) in fields_in_order(event)
+            .into_iter()
+            .filter(|(name, value)| !hidden(name) && !value.is_null())
         {
             let value = value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned);
             write!(self.output, " {name}={}", value.replace('"', "")).unwrap();
@@ -52,25 +53,25 @@ impl World {
     }
 
     /// Updates the runner's copy of a node's log terms from a trace event.
-    pub(super) fn follow_log(&mut self, at: NodeIndex, event: &RaftEvent) {
+    pub(super) fn track_log_terms(&mut self, at: NodeIndex, event: &RaftNodeEvent) {
         let log = self.logs.entry(at).or_default();
         match event {
-            RaftEvent::RaftStart { .. } => log.clear(),
-            RaftEvent::Append { index, term, .. } => {
+            RaftNodeEvent::RaftStart { .. } => log.clear(),
+            RaftNodeEvent::Append { index, term, .. } => {
                 log.insert(*index, *term);
             }
-            RaftEvent::Truncate { from, .. } => {
+            RaftNodeEvent::Truncate { from, .. } => {
                 log.split_off(from);
             }
-            RaftEvent::SnapInstall { .. } => log.clear(),
+            RaftNodeEvent::SnapInstall { .. } => log.clear(),
             _ => {}
         }
     }
 
-    pub(super) fn show(&mut self) {
-        for at in self.cluster.book.indices() {
-            let name = self.cluster.book.name(at);
-            let Some(standing) = self.cluster.core(at).and_then(Core::standing) else {
+    pub(super) fn print_nodes(&mut self) {
+        for at in self.cluster.members.indices() {
+            let name = self.cluster.members.name(at);
+            let Some(status) = self.cluster.core(at).and_then(StoreCore::standing) else {
                 writeln!(self.output, "{name} is down").unwrap();
                 continue;
             };
@@ -78,11 +79,11 @@ impl World {
             writeln!(
                 self.output,
                 "{name} {} term {}, leader {}, commit {} of {}: {}",
-                standing.role,
-                standing.term,
-                standing.leader.as_deref().unwrap_or("-"),
-                standing.commit,
-                standing.last,
+                status.role,
+                status.term,
+                status.leader.as_deref().unwrap_or("-"),
+                status.commit,
+                status.last,
                 terms.join(" ")
             )
             .unwrap();
@@ -91,13 +92,13 @@ impl World {
 }
 
 /// Returns an event's fields in the order in which the trace prints them.
-fn ordered(event: &RaftEvent) -> Vec<(String, Value)> {
+fn fields_in_order(event: &RaftNodeEvent) -> Vec<(String, Value)> {
     let text = serde_json::to_string(event).unwrap();
-    let members: serde_json::Map<String, Value> = serde_json::from_str(&text).unwrap();
-    let mut places: Vec<(usize, String, Value)> = members
+    let fields: serde_json::Map<String, Value> = serde_json::from_str(&text).unwrap();
+    let mut positioned: Vec<(usize, String, Value)> = fields
         .into_iter()
         .map(|(name, value)| (text.find(&format!("\"{name}\":")).unwrap(), name, value))
         .collect();
-    places.sort_by_key(|(place, ..)| *place);
-    places.into_iter().map(|(_, name, value)| (name, value)).collect()
+    positioned.sort_by_key(|(position, ..)| *position);
+    positioned.into_iter().map(|(_, name, value)| (name, value)).collect()
 }

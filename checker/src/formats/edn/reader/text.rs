@@ -2,26 +2,27 @@
 
 use std::io::BufRead;
 
-use super::{Reader, is_delimiter, shown};
-use crate::history::error::ReadError;
+use super::{EdnReader, excerpt, is_delimiter};
+use crate::history::error::HistoryReadError;
 
-impl<R: BufRead> Reader<R> {
+impl<R: BufRead> EdnReader<R> {
     /// Reads the rest of a string whose opening quote was at `start`.
-    pub(super) fn text(&mut self, place: (u64, usize)) -> Result<String, ReadError> {
+    pub(super) fn read_string(&mut self, start: (u64, usize)) -> Result<String, HistoryReadError> {
         let mut bytes = Vec::new();
         loop {
             let Some(byte) = self.peek()? else {
-                return Err(self.unclosed(place));
+                return Err(self.unclosed_string_error(start));
             };
             match byte {
                 b'"' => {
                     self.bump(byte)?;
-                    return String::from_utf8(bytes)
-                        .map_err(|_| self.edn_at(place, "this string is not valid UTF-8"));
+                    return String::from_utf8(bytes).map_err(|_| {
+                        self.syntax_error_at(start, "this string is not valid UTF-8")
+                    });
                 }
                 b'\\' => {
                     self.bump(byte)?;
-                    let character = self.escape(place)?;
+                    let character = self.read_escape(start)?;
                     bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 }
                 _ => {
@@ -33,36 +34,37 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Reads the rest of a regular expression verbatim, up to its closing quote.
-    pub(super) fn pattern(&mut self, place: (u64, usize)) -> Result<String, ReadError> {
+    pub(super) fn read_regex(&mut self, start: (u64, usize)) -> Result<String, HistoryReadError> {
         let mut bytes = Vec::new();
         let mut escaped = false;
         loop {
             let Some(byte) = self.peek()? else {
-                return Err(self.unclosed(place));
+                return Err(self.unclosed_string_error(start));
             };
             self.bump(byte)?;
             if byte == b'"' && !escaped {
-                return String::from_utf8(bytes)
-                    .map_err(|_| self.edn_at(place, "this regular expression is not valid UTF-8"));
+                return String::from_utf8(bytes).map_err(|_| {
+                    self.syntax_error_at(start, "this regular expression is not valid UTF-8")
+                });
             }
             escaped = byte == b'\\' && !escaped;
             bytes.push(byte);
         }
     }
 
-    fn unclosed(&self, (line, column): (u64, usize)) -> ReadError {
-        self.edn(format!(
+    fn unclosed_string_error(&self, (line, column): (u64, usize)) -> HistoryReadError {
+        self.syntax_error(format!(
             "unexpected end of file: the string at line {line}, column {column} is never closed"
         ))
     }
 
     /// Reads the escape sequence after a backslash in a string.
-    fn escape(&mut self, place: (u64, usize)) -> Result<char, ReadError> {
+    fn read_escape(&mut self, start: (u64, usize)) -> Result<char, HistoryReadError> {
         let Some(byte) = self.peek()? else {
-            return Err(self.unclosed(place));
+            return Err(self.unclosed_string_error(start));
         };
         if byte.is_ascii_digit() {
-            return self.octal();
+            return self.read_octal_escape();
         }
         self.bump(byte)?;
         Ok(match byte {
@@ -72,18 +74,18 @@ impl<R: BufRead> Reader<R> {
             b'b' => '\u{8}',
             b'f' => '\u{c}',
             b'"' | b'\\' | b'\'' | b'/' => byte as char,
-            b'u' => return self.utf16(),
+            b'u' => return self.read_unicode_escape(),
             _ => {
-                return Err(self.edn(format!(
+                return Err(self.syntax_error(format!(
                     "`\\{}` is not a valid escape sequence",
-                    shown(&(byte as char).to_string())
+                    excerpt(&(byte as char).to_string())
                 )));
             }
         })
     }
 
     /// Reads an octal escape of up to three digits.
-    fn octal(&mut self) -> Result<char, ReadError> {
+    fn read_octal_escape(&mut self) -> Result<char, HistoryReadError> {
         let mut code = 0;
         for _ in 0..3 {
             match self.peek()? {
@@ -96,12 +98,12 @@ impl<R: BufRead> Reader<R> {
         }
         char::from_u32(code)
             .filter(|_| code <= 0o377)
-            .ok_or_else(|| self.edn("an octal escape must not be greater than 377"))
+            .ok_or_else(|| self.syntax_error("an octal escape must not be greater than 377"))
     }
 
     /// Reads the `XXXX` after `\u`, and a second `\uXXXX` if the two form a surrogate pair.
-    fn utf16(&mut self) -> Result<char, ReadError> {
-        let first = self.hexadecimal()?;
+    fn read_unicode_escape(&mut self) -> Result<char, HistoryReadError> {
+        let first = self.read_four_hex_digits()?;
         if let Some(character) = char::from_u32(first) {
             return Ok(character);
         }
@@ -109,24 +111,24 @@ impl<R: BufRead> Reader<R> {
             match self.peek()? {
                 Some(byte) if byte == expected => self.bump(byte)?,
                 _ => {
-                    return Err(self.edn("a `\\u` escape is an unpaired UTF-16 surrogate"));
+                    return Err(self.syntax_error("a `\\u` escape is an unpaired UTF-16 surrogate"));
                 }
             }
         }
-        let second = self.hexadecimal()?;
+        let second = self.read_four_hex_digits()?;
         let halves = [first as u16, second as u16];
         match char::decode_utf16(halves).next() {
             Some(Ok(character)) => Ok(character),
-            _ => Err(self.edn("a `\\u` escape is an unpaired UTF-16 surrogate")),
+            _ => Err(self.syntax_error("a `\\u` escape is an unpaired UTF-16 surrogate")),
         }
     }
 
-    fn hexadecimal(&mut self) -> Result<u32, ReadError> {
+    fn read_four_hex_digits(&mut self) -> Result<u32, HistoryReadError> {
         let mut code = 0;
         for _ in 0..4 {
             let digit = self.peek()?.and_then(|byte| Some((byte, (byte as char).to_digit(16)?)));
             let Some((byte, digit)) = digit else {
-                return Err(self.edn("`\\u` must be followed by four hexadecimal digits"));
+                return Err(self.syntax_error("`\\u` must be followed by four hexadecimal digits"));
             };
             self.bump(byte)?;
             code = code * 16 + digit;
@@ -136,7 +138,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Reads the rest of a character literal whose backslash was at `start`. The first character
     /// may be a delimiter, as in `\(`.
-    pub(super) fn character(&mut self, place: (u64, usize)) -> Result<char, ReadError> {
+    pub(super) fn read_char(&mut self, start: (u64, usize)) -> Result<char, HistoryReadError> {
         let mut bytes = Vec::new();
         while let Some(byte) = self.peek()? {
             if !bytes.is_empty() && is_delimiter(byte) {
@@ -146,7 +148,7 @@ impl<R: BufRead> Reader<R> {
             bytes.push(byte);
         }
         let name = String::from_utf8(bytes)
-            .map_err(|_| self.edn_at(place, "this character is not valid UTF-8"))?;
+            .map_err(|_| self.syntax_error_at(start, "this character is not valid UTF-8"))?;
         let mut characters = name.chars();
         if let (Some(character), None) = (characters.next(), characters.next()) {
             return Ok(character);
@@ -167,7 +169,10 @@ impl<R: BufRead> Reader<R> {
             },
         };
         character.ok_or_else(|| {
-            self.edn_at(place, format!("`\\{}` is not a valid character literal", shown(&name)))
+            self.syntax_error_at(
+                start,
+                format!("`\\{}` is not a valid character literal", excerpt(&name)),
+            )
         })
     }
 }

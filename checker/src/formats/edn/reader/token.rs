@@ -2,71 +2,73 @@
 
 use std::io::BufRead;
 
-use super::{Reader, is_delimiter, shown};
-use crate::formats::edn::Form;
-use crate::history::error::ReadError;
+use super::{EdnReader, excerpt, is_delimiter};
+use crate::formats::edn::EdnForm;
+use crate::history::error::HistoryReadError;
 
-impl<R: BufRead> Reader<R> {
+impl<R: BufRead> EdnReader<R> {
     /// Reads all bytes up to the next delimiter.
-    pub(super) fn token(&mut self) -> Result<String, ReadError> {
-        let place = (self.line, self.column);
+    pub(super) fn read_token(&mut self) -> Result<String, HistoryReadError> {
+        let start = (self.line, self.column);
         let mut bytes = Vec::new();
         while let Some(byte) = self.peek()?.filter(|&byte| !is_delimiter(byte)) {
-            if self.left == 0 {
+            if self.bytes_left == 0 {
                 // The form is too long, so `bump` returns the error.
                 self.bump(byte)?;
             }
-            let left = self.left;
-            let at_hand = self.at_hand();
-            let at_hand = &at_hand[..at_hand.len().min(left)];
-            let end = at_hand.iter().position(|&byte| is_delimiter(byte));
-            let length = end.unwrap_or(at_hand.len());
-            bytes.extend_from_slice(&at_hand[..length]);
+            let left = self.bytes_left;
+            let buffered = self.buffered();
+            let buffered = &buffered[..buffered.len().min(left)];
+            let end = buffered.iter().position(|&byte| is_delimiter(byte));
+            let length = end.unwrap_or(buffered.len());
+            bytes.extend_from_slice(&buffered[..length]);
             // A token never contains a newline, as `advance` requires.
-            self.step_over(length);
-            self.left -= length;
+            self.advance(length);
+            self.bytes_left -= length;
         }
-        String::from_utf8(bytes).map_err(|_| self.edn_at(place, "this token is not valid UTF-8"))
+        String::from_utf8(bytes)
+            .map_err(|_| self.syntax_error_at(start, "this token is not valid UTF-8"))
     }
 
     /// Reads a number, keyword, symbol, boolean or nil.
-    pub(super) fn atom(&mut self, place: (u64, usize)) -> Result<Form, ReadError> {
-        let token = self.token()?;
+    pub(super) fn read_atom(&mut self, start: (u64, usize)) -> Result<EdnForm, HistoryReadError> {
+        let token = self.read_token()?;
         let digits = token.trim_start_matches(['+', '-']);
         if token.len() - digits.len() <= 1
             && digits.starts_with(|first: char| first.is_ascii_digit())
         {
-            return number(&token)
-                .ok_or_else(|| self.edn_at(place, format!("`{}` is not a number", shown(&token))));
+            return parse_number(&token).ok_or_else(|| {
+                self.syntax_error_at(start, format!("`{}` is not a number", excerpt(&token)))
+            });
         }
         Ok(match token.as_str() {
-            "nil" => Form::Nil,
-            "true" => Form::Bool(true),
-            "false" => Form::Bool(false),
+            "nil" => EdnForm::Nil,
+            "true" => EdnForm::Bool(true),
+            "false" => EdnForm::Bool(false),
             "" | ":" => {
                 let byte = self.peek()?.map_or(':', |byte| byte as char);
-                return Err(self.edn_at(
-                    place,
-                    format!("unexpected character `{}`", shown(&byte.to_string())),
+                return Err(self.syntax_error_at(
+                    start,
+                    format!("unexpected character `{}`", excerpt(&byte.to_string())),
                 ));
             }
             _ if token.starts_with(':') => {
                 let mut name = token;
                 name.remove(0);
-                Form::Keyword(name)
+                EdnForm::Keyword(name)
             }
-            _ => Form::Symbol(token),
+            _ => EdnForm::Symbol(token),
         })
     }
 }
 
-fn number(token: &str) -> Option<Form> {
+fn parse_number(token: &str) -> Option<EdnForm> {
     let token = token.strip_prefix('+').unwrap_or(token);
-    let whole = token.strip_suffix('N').unwrap_or(token);
-    if is_integer(whole) {
-        return Some(match whole.parse() {
-            Ok(integer) => Form::Integer(integer),
-            Err(_) => Form::Big(whole.to_owned()),
+    let digits_only = token.strip_suffix('N').unwrap_or(token);
+    if is_integer(digits_only) {
+        return Some(match digits_only.parse() {
+            Ok(integer) => EdnForm::Integer(integer),
+            Err(_) => EdnForm::BigInt(digits_only.to_owned()),
         });
     }
     // Hexadecimal occurs in addresses, as in `#object[java.lang.Object 0x1f "…"]`.
@@ -74,17 +76,18 @@ fn number(token: &str) -> Option<Form> {
         return digits
             .bytes()
             .all(|byte| byte.is_ascii_hexdigit())
-            .then(|| i64::from_str_radix(digits, 16).ok().map(Form::Integer))?;
+            .then(|| i64::from_str_radix(digits, 16).ok().map(EdnForm::Integer))?;
     }
-    if let Some((above, below)) = token.split_once('/') {
-        let below_is_number = is_integer(below) && !below.starts_with(['-', '0']);
-        return (is_integer(above) && below_is_number).then(|| Form::Ratio(token.to_owned()));
+    if let Some((numerator, denominator)) = token.split_once('/') {
+        let is_valid_denominator = is_integer(denominator) && !denominator.starts_with(['-', '0']);
+        return (is_integer(numerator) && is_valid_denominator)
+            .then(|| EdnForm::Ratio(token.to_owned()));
     }
     if let Some(decimal) = token.strip_suffix('M') {
-        return decimal.parse::<f64>().is_ok().then(|| Form::Decimal(decimal.to_owned()));
+        return decimal.parse::<f64>().is_ok().then(|| EdnForm::Decimal(decimal.to_owned()));
     }
     let is_float = token.contains(['.', 'e', 'E']);
-    is_float.then(|| token.parse().ok().map(Form::Float)).flatten()
+    is_float.then(|| token.parse().ok().map(EdnForm::Float)).flatten()
 }
 
 /// Returns whether `text` is a decimal integer without a leading zero, which is octal in Clojure.

@@ -7,7 +7,7 @@ use memchr::memmem::Finder;
 
 /// The kind of text found between JSON objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Line {
+pub(super) enum NonObjectText {
     /// The `[` that opens an array of all objects.
     Array,
     /// An ANSI colour sequence or a byte order mark, with its length.
@@ -16,22 +16,22 @@ pub(super) enum Line {
     /// A prefix before an object, such as a timestamp or a container name, with its length.
     Prefixed(usize),
     /// A log line without any JSON.
-    OfLog,
+    LogLine,
     /// A fragment of a malformed object.
     Broken,
 }
 
 /// Classifies the rest of a line, which must start with neither white space nor an object.
-pub(super) fn kind_of(line: &[u8], is_line_start: bool) -> Line {
-    if let Some(length) = colour(line) {
-        return Line::Colour(length);
+pub(super) fn classify_text(line: &[u8], is_line_start: bool) -> NonObjectText {
+    if let Some(length) = ansi_escape_length(line) {
+        return NonObjectText::Colour(length);
     }
     if line.starts_with("\u{feff}".as_bytes()) {
-        return Line::Colour(3);
+        return NonObjectText::Colour(3);
     }
     // Text copied from an issue may be enclosed in a Markdown fence.
     if [&b"#"[..], b";", b"//", b"```"].iter().any(|begin| line.starts_with(begin)) {
-        return Line::Comment;
+        return NonObjectText::Comment;
     }
     if line[0] == b'['
         && matches!(
@@ -39,39 +39,39 @@ pub(super) fn kind_of(line: &[u8], is_line_start: bool) -> Line {
             None | Some(b'{' | b']' | b'#' | b'/' | b';')
         )
     {
-        return Line::Array;
+        return NonObjectText::Array;
     }
     if !is_line_start {
-        return Line::Broken;
+        return NonObjectText::Broken;
     }
-    if let Some(length) = prefix(line) {
-        return Line::Prefixed(length);
+    if let Some(length) = log_prefix_length(line) {
+        return NonObjectText::Prefixed(length);
     }
-    if contains(line, b"\":") { Line::Broken } else { Line::OfLog }
+    if contains(line, b"\":") { NonObjectText::Broken } else { NonObjectText::LogLine }
 }
 
 /// Returns the length of the log prefix before a line's first object; `None` if there is no prefix
 /// or it contains JSON.
-pub(super) fn prefix(line: &[u8]) -> Option<usize> {
-    let begins = |place: usize| {
-        matches!(line[place + 1..].trim_ascii_start().first(), Some(b'"' | b'}' | 0x1b) | None)
+pub(super) fn log_prefix_length(line: &[u8]) -> Option<usize> {
+    let begins = |offset: usize| {
+        matches!(line[offset + 1..].trim_ascii_start().first(), Some(b'"' | b'}' | 0x1b) | None)
     };
-    let length = memchr::memchr_iter(b'{', line).find(|&place| begins(place))?;
+    let length = memchr::memchr_iter(b'{', line).find(|&offset| begins(offset))?;
     let before = line[..length].last()?;
     let is_apart = before.is_ascii_whitespace() || b":|>m".contains(before);
     (is_apart && !line[..length].iter().any(|byte| b"\"{}".contains(byte))).then_some(length)
 }
 
 /// Returns whether any of these lines has a log prefix before its object.
-pub(in crate::formats) fn has_prefix(lines: &[u8]) -> bool {
+pub(in crate::formats) fn has_log_prefix(lines: &[u8]) -> bool {
     lines
         .split(|&byte| byte == b'\n')
-        .any(|line| !line.trim_ascii_start().starts_with(b"{") && prefix(line).is_some())
+        .any(|line| !line.trim_ascii_start().starts_with(b"{") && log_prefix_length(line).is_some())
 }
 
 /// Returns the length of a leading ANSI escape sequence such as `ESC [ 3 1 m`. Valid JSON never
 /// contains one.
-pub(super) fn colour(bytes: &[u8]) -> Option<usize> {
+pub(super) fn ansi_escape_length(bytes: &[u8]) -> Option<usize> {
     let rest = bytes.strip_prefix(b"\x1b[")?;
     let end = rest.iter().position(|byte| (0x40..=0x7e).contains(byte))?;
     Some(end + 3)
@@ -79,7 +79,7 @@ pub(super) fn colour(bytes: &[u8]) -> Option<usize> {
 
 /// Counts the lines if each starts with `{`, ends with `}` and contains no `.`. The inner loop has
 /// no branches, so that it vectorises.
-fn simple_lines(bytes: &[u8]) -> Option<u64> {
+fn count_simple_lines(bytes: &[u8]) -> Option<u64> {
     /// Small enough that a `u8` can count the newlines in a block.
     const BLOCK: usize = 128;
     if !bytes.starts_with(b"{") || !bytes.ends_with(b"}\n") {
@@ -106,10 +106,10 @@ fn simple_lines(bytes: &[u8]) -> Option<u64> {
 
 /// Measures the leading lines that hold one object each. Returns their bytes, their count, and
 /// whether an integer written as a float (`12.0`) ended the run.
-pub(super) fn plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
+pub(super) fn measure_plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
     static FRACTION: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(b".0"));
     let whole = memchr::memrchr(b'\n', bytes).map_or(0, |line_end| line_end + 1);
-    if let Some(lines) = simple_lines(&bytes[..whole]) {
+    if let Some(lines) = count_simple_lines(&bytes[..whole]) {
         return (whole, lines, false);
     }
     let (mut end, mut lines) = (0, 0);
@@ -121,17 +121,17 @@ pub(super) fn plain_lines(bytes: &[u8]) -> (usize, u64, bool) {
         end = line_end + 1;
         lines += 1;
     }
-    let is_whole = |place: &usize| {
-        let digits = &bytes[place + 1..end];
+    let is_whole = |offset: &usize| {
+        let digits = &bytes[offset + 1..end];
         let behind = digits.iter().find(|byte| **byte != b'0');
-        *place > 0
-            && bytes[place - 1].is_ascii_digit()
+        *offset > 0
+            && bytes[offset - 1].is_ascii_digit()
             && matches!(behind, Some(b',' | b'}' | b']' | b' ' | b'e' | b'E'))
     };
-    let Some(place) = FRACTION.find_iter(&bytes[..end]).find(is_whole) else {
+    let Some(offset) = FRACTION.find_iter(&bytes[..end]).find(is_whole) else {
         return (end, lines, false);
     };
-    let begin = memchr::memrchr(b'\n', &bytes[..place]).map_or(0, |line_end| line_end + 1);
+    let begin = memchr::memrchr(b'\n', &bytes[..offset]).map_or(0, |line_end| line_end + 1);
     (begin, memchr::memchr_iter(b'\n', &bytes[..begin]).count() as u64, true)
 }
 
@@ -144,22 +144,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_that_are_known_at_once_are_plain() {
+    fn fast_line_count_accepts_only_plain_lines() {
         let line = "{\"time\":1,\"value\":[1,2]}\n";
         for n_lines in [1, 2, 9, 300] {
             let lines = line.repeat(n_lines);
-            assert_eq!(simple_lines(lines.as_bytes()), Some(n_lines as u64));
-            assert_eq!(plain_lines(lines.as_bytes()), (lines.len(), n_lines as u64, false));
+            assert_eq!(count_simple_lines(lines.as_bytes()), Some(n_lines as u64));
+            assert_eq!(measure_plain_lines(lines.as_bytes()), (lines.len(), n_lines as u64, false));
             let more = format!("{lines}{{\"time\"");
-            assert_eq!(plain_lines(more.as_bytes()), (lines.len(), n_lines as u64, false));
-            for (place, other) in
+            assert_eq!(measure_plain_lines(more.as_bytes()), (lines.len(), n_lines as u64, false));
+            for (index, other) in
                 ["\n", " \n", "# a comment\n", "{\"a\":1.5}\n", "[\n"].iter().enumerate()
             {
-                let spoiled = format!("{}{other}{lines}", line.repeat(place * 7));
-                assert_eq!(simple_lines(spoiled.as_bytes()), None, "{other}");
+                let spoiled = format!("{}{other}{lines}", line.repeat(index * 7));
+                assert_eq!(count_simple_lines(spoiled.as_bytes()), None, "{other}");
             }
         }
-        assert_eq!(simple_lines(b""), None);
-        assert_eq!(simple_lines(b"}\n"), None);
+        assert_eq!(count_simple_lines(b""), None);
+        assert_eq!(count_simple_lines(b"}\n"), None);
     }
 }

@@ -6,7 +6,7 @@ const DIGITS_MAX: usize = 18;
 
 /// Converts a JSON float with an integral value to integer text. Returns `None` if the number is
 /// already an integer, has a fractional part, or is too large.
-pub(in crate::formats) fn whole(number: &[u8]) -> Option<String> {
+pub(in crate::formats) fn float_to_integer(number: &[u8]) -> Option<String> {
     let number = std::str::from_utf8(number).ok()?;
     let (sign, digits) = match number.strip_prefix('-') {
         Some(digits) => ("-", digits),
@@ -17,14 +17,17 @@ pub(in crate::formats) fn whole(number: &[u8]) -> Option<String> {
         None if !digits.contains('.') => return None,
         None => (digits, 0),
     };
-    let (above, below) = digits.split_once('.').unwrap_or((digits, "0"));
+    let (integer_part, fraction_part) = digits.split_once('.').unwrap_or((digits, "0"));
     let is_number =
         |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    if !is_number(above) || !is_number(below) || (above.len() > 1 && above.starts_with('0')) {
+    if !is_number(integer_part)
+        || !is_number(fraction_part)
+        || (integer_part.len() > 1 && integer_part.starts_with('0'))
+    {
         return None;
     }
-    let all = format!("{above}{below}");
-    let point = i64::try_from(above.len()).ok()? + i64::from(exponent);
+    let all = format!("{integer_part}{fraction_part}");
+    let point = i64::try_from(integer_part.len()).ok()? + i64::from(exponent);
     let significant = all.trim_end_matches('0');
     if significant.is_empty() {
         return Some("0".to_owned());
@@ -42,16 +45,16 @@ pub(in crate::formats) fn whole(number: &[u8]) -> Option<String> {
     Some(format!("{sign}{integer}"))
 }
 
-/// A value that was written as a fraction and is this integer, as [`json`] tells it.
+/// A value that was written as a fraction and is this integer, as [`edn_to_json`] tells it.
 ///
-/// [`json`]: crate::formats::edn::json
-pub(in crate::formats) fn fraction(integer: &str) -> String {
+/// [`edn_to_json`]: crate::formats::edn::json
+pub(in crate::formats) fn tagged_float(integer: &str) -> String {
     format!("{{\"float\":\"{integer}.0\"}}")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::whole;
+    use super::float_to_integer;
 
     #[test]
     fn whole_numbers_are_integers_and_nothing_else_is() {
@@ -80,7 +83,7 @@ mod tests {
             ("1e", None),
             ("-", None),
         ] {
-            assert_eq!(whole(number.as_bytes()).as_deref(), integer, "{number}");
+            assert_eq!(float_to_integer(number.as_bytes()).as_deref(), integer, "{number}");
         }
     }
 }

@@ -2,17 +2,17 @@
 
 use std::borrow::Cow;
 
-use super::lines::colour;
-use super::numbers::{fraction, whole};
-use crate::scanner::text_length;
+use super::lines::ansi_escape_length;
+use super::numbers::{float_to_integer, tagged_float};
+use crate::scanner::json_string_len;
 
 /// The state of the search for the end of one JSON object.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Scan {
+pub(super) struct ObjectScanner {
     /// Number of bytes scanned, which is the object's length once it is complete.
     pub(super) length: usize,
     depth: usize,
-    in_text: bool,
+    in_string: bool,
     /// Number of newlines in the object.
     pub(super) lines: u64,
     /// Whether the object has a number with a decimal point or an exponent.
@@ -23,46 +23,46 @@ pub(super) struct Scan {
 
 /// Whether the scanner has reached the end of the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scanned {
-    Whole,
+pub(super) enum ObjectScanStatus {
+    Complete,
     Unfinished,
 }
 
-impl Scan {
+impl ObjectScanner {
     /// Resumes the scan. `bytes` must start at the object and include everything scanned so far.
-    pub(super) fn go_on(&mut self, bytes: &[u8]) -> Scanned {
+    pub(super) fn resume(&mut self, bytes: &[u8]) -> ObjectScanStatus {
         while self.length < bytes.len() {
-            if self.in_text {
+            if self.in_string {
                 let rest = &bytes[self.length..];
                 let Some(stop) = memchr::memchr3(b'"', b'\\', b'\n', rest) else {
                     self.length = bytes.len();
-                    return Scanned::Unfinished;
+                    return ObjectScanStatus::Unfinished;
                 };
                 match rest[stop] {
-                    b'"' => self.in_text = false,
+                    b'"' => self.in_string = false,
                     b'\n' => self.lines += 1,
                     // The escaped character has not been read yet.
                     _ if stop + 1 == rest.len() => {
                         self.length += stop;
-                        return Scanned::Unfinished;
+                        return ObjectScanStatus::Unfinished;
                     }
                     _ => self.length += 1,
                 }
                 self.length += stop + 1;
                 continue;
             }
-            let place = self.length;
-            match bytes[place] {
-                b'"' => self.in_text = true,
+            let offset = self.length;
+            match bytes[offset] {
+                b'"' => self.in_string = true,
                 b'{' | b'[' => self.depth += 1,
                 b'}' | b']' => self.depth = self.depth.saturating_sub(1),
                 b'\n' => self.lines += 1,
                 b'.' | b'e' | b'E' => {
-                    self.has_floats |= place > 0 && bytes[place - 1].is_ascii_digit()
+                    self.has_floats |= offset > 0 && bytes[offset - 1].is_ascii_digit()
                 }
                 0x1b => {
-                    let Some(length) = colour(&bytes[place..]) else {
-                        return Scanned::Unfinished;
+                    let Some(length) = ansi_escape_length(&bytes[offset..]) else {
+                        return ObjectScanStatus::Unfinished;
                     };
                     self.has_colours = true;
                     self.length += length;
@@ -72,26 +72,26 @@ impl Scan {
             }
             self.length += 1;
             if self.depth == 0 {
-                return Scanned::Whole;
+                return ObjectScanStatus::Complete;
             }
         }
-        Scanned::Unfinished
+        ObjectScanStatus::Unfinished
     }
 
     /// Returns the object on one line and without ANSI colours. Integral floats become integers,
     /// except that an operation's value is tagged as having been a float.
-    pub(super) fn flat<'a>(&self, object: &'a [u8]) -> Cow<'a, [u8]> {
+    pub(super) fn to_single_line<'a>(&self, object: &'a [u8]) -> Cow<'a, [u8]> {
         if self.lines == 0 && !self.has_floats && !self.has_colours {
             return Cow::Borrowed(object);
         }
         let mut out = Vec::with_capacity(object.len());
-        let (mut place, mut depth) = (0, 0_i64);
+        let (mut offset, mut depth) = (0, 0_i64);
         let mut name: &[u8] = b"";
-        while let Some(&byte) = object.get(place) {
-            let rest = &object[place..];
+        while let Some(&byte) = object.get(offset) {
+            let rest = &object[offset..];
             let length = match byte {
                 b'"' => {
-                    let length = text_length(rest).unwrap_or(rest.len());
+                    let length = json_string_len(rest).unwrap_or(rest.len());
                     if depth == 1 && rest[length..].trim_ascii_start().starts_with(b":") {
                         name = &rest[..length];
                     }
@@ -101,22 +101,22 @@ impl Scan {
                     let is_of_number = |byte: &u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
                     let length =
                         rest.iter().position(|byte| !is_of_number(byte)).unwrap_or(rest.len());
-                    if let Some(integer) = whole(&rest[..length]) {
+                    if let Some(integer) = float_to_integer(&rest[..length]) {
                         let is_value = [&b"\"value\""[..], b"\"arg\"", b"\"res\""].contains(&name);
-                        let text = if is_value { fraction(&integer) } else { integer };
+                        let text = if is_value { tagged_float(&integer) } else { integer };
                         out.extend_from_slice(text.as_bytes());
-                        place += length;
+                        offset += length;
                         continue;
                     }
                     length
                 }
                 b'\n' | b'\r' => {
                     out.push(b' ');
-                    place += 1;
+                    offset += 1;
                     continue;
                 }
                 0x1b => {
-                    place += colour(rest).unwrap_or(1);
+                    offset += ansi_escape_length(rest).unwrap_or(1);
                     continue;
                 }
                 b'{' | b'[' => {
@@ -130,7 +130,7 @@ impl Scan {
                 _ => 1,
             };
             out.extend_from_slice(&rest[..length]);
-            place += length;
+            offset += length;
         }
         Cow::Owned(out)
     }

@@ -4,18 +4,18 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::formats::text::Findings;
-use crate::history::moments::STEP_NS;
+use crate::formats::text::ReadDiagnostics;
+use crate::history::time_mapping::SYNTHETIC_STEP_NS;
 
 /// Adds an increasing synthetic timestamp to each event line.
 #[derive(Debug)]
-pub(super) struct Untimed {
+pub(super) struct TimestampInserter {
     next_ns: u64,
     last_index: Option<u64>,
 }
 
 #[derive(Deserialize)]
-struct Fields {
+struct OrderingFields {
     #[serde(rename = "type")]
     kind: Option<IgnoredAny>,
     process: Option<IgnoredAny>,
@@ -23,27 +23,31 @@ struct Fields {
     index: Option<u64>,
 }
 
-impl Untimed {
+impl TimestampInserter {
     /// Returns an inserter if the first object of a history is an event without a time.
-    pub(super) fn of_first(object: &[u8], findings: &Findings) -> Option<Untimed> {
-        let fields: Fields = serde_json::from_slice(object).ok()?;
+    pub(super) fn from_first_object(
+        object: &[u8],
+        diagnostics: &ReadDiagnostics,
+    ) -> Option<TimestampInserter> {
+        let fields: OrderingFields = serde_json::from_slice(object).ok()?;
         if fields.kind.is_none() || fields.process.is_none() || fields.time.is_some() {
             return None;
         }
         let order = if fields.index.is_some() { "`index`" } else { "lines" };
-        findings
-            .note(format!("the operations have no `time`, so they are ordered by their {order}"));
-        findings.without_times();
-        Some(Untimed { next_ns: 0, last_index: None })
+        diagnostics.add_note(format!(
+            "the operations have no `time`, so they are ordered by their {order}"
+        ));
+        diagnostics.mark_untimed();
+        Some(TimestampInserter { next_ns: 0, last_index: None })
     }
 
     /// Returns the object with a `time` field added.
     ///
     /// # Errors
     /// Fails if the object already has a time, or its `index` is out of order.
-    pub(super) fn timed(&mut self, object: &[u8]) -> Result<Vec<u8>, String> {
+    pub(super) fn insert_time(&mut self, object: &[u8]) -> Result<Vec<u8>, String> {
         // Leave malformed objects for the reader to reject.
-        let Ok(fields) = serde_json::from_slice::<Fields>(object) else {
+        let Ok(fields) = serde_json::from_slice::<OrderingFields>(object) else {
             return Ok(object.to_vec());
         };
         if fields.time.is_some() {
@@ -64,7 +68,7 @@ impl Untimed {
         self.last_index = fields.index;
         let rest = object.strip_prefix(b"{").unwrap_or(object);
         let timed = [format!("{{\"time\":{},", self.next_ns).as_bytes(), rest].concat();
-        self.next_ns += STEP_NS;
+        self.next_ns += SYNTHETIC_STEP_NS;
         Ok(timed)
     }
 }

@@ -8,40 +8,40 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::super::pending::Pending;
-use super::super::problem::Problem;
-use super::super::search::number;
-use super::transitions::{INITIAL, Transitions};
-use crate::linearizability::budget::{Ended, Meter};
+use super::super::pending::PendingEvents;
+use super::super::problem::SearchProblem;
+use super::super::search::hash_id;
+use super::transitions::{INITIAL_STATE, TransitionCache};
+use crate::linearizability::budget::{BudgetMeter, SearchCutoff};
 
 /// Number of required candidates sent to the model at once. The first or second usually fits.
 const LOOKAHEAD: usize = 4;
 
 /// Hash salts that keep operation ids and state ids apart.
-const OPERATIONS: u64 = 1;
-const STATES: u64 = 2;
+const OPERATION_SALT: u64 = 1;
+const STATE_SALT: u64 = 2;
 
 /// Index that terminates a list of [`ListLink`]s.
 const END: u32 = u32::MAX;
 
-pub(super) enum SearchResult {
-    Order(Vec<Step>),
-    NoOrder(Progress),
-    Ended(Ended, Progress),
+pub(super) enum ExternalSearchResult {
+    Linearizable(Vec<LinearizedStep>),
+    NotLinearizable(ExternalProgress),
+    Unknown(SearchCutoff, ExternalProgress),
 }
 
 /// One step of a linearization: an operation's history index and the resulting state.
 #[derive(Clone, Copy)]
-pub(super) struct Step {
+pub(super) struct LinearizedStep {
     pub(super) operation: u32,
     pub(super) state: u32,
 }
 
 /// The furthest point in the history that the search has linearized.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct ExternalProgress {
     /// A linearization of every operation that returned before `next_due`.
-    pub(super) order: Vec<Step>,
+    pub(super) order: Vec<LinearizedStep>,
     /// The earliest-returning item that is not in `order`.
     pub(super) next_due: Option<u32>,
     /// The final states of all linearizations that reached this point.
@@ -49,8 +49,8 @@ pub(super) struct Progress {
 }
 
 /// Returns the indices of the operations in `order` that change the state.
-pub(super) fn state_changes(order: &[Step]) -> impl Iterator<Item = usize> {
-    let before = std::iter::once(INITIAL).chain(order.iter().map(|step| step.state));
+pub(super) fn state_changes(order: &[LinearizedStep]) -> impl Iterator<Item = usize> {
+    let before = std::iter::once(INITIAL_STATE).chain(order.iter().map(|step| step.state));
     let changes = order.iter().zip(before).filter(|(step, before)| step.state != *before);
     changes.map(|(step, _)| step.operation as usize)
 }
@@ -58,22 +58,22 @@ pub(super) fn state_changes(order: &[Step]) -> impl Iterator<Item = usize> {
 /// Searches for a linearization starting in `state`. A required operation for which `may_skip`
 /// holds takes effect within its interval or not at all.
 pub(super) fn search(
-    problem: &Problem<u32>,
+    problem: &SearchProblem<u32>,
     state: u32,
     may_skip: &dyn Fn(u32) -> bool,
-    transitions: &mut Transitions<'_>,
-    meter: &Meter<'_>,
-) -> SearchResult {
-    let mut search = Search::new(problem, may_skip, transitions);
+    transitions: &mut TransitionCache<'_>,
+    meter: &BudgetMeter<'_>,
+) -> ExternalSearchResult {
+    let mut search = ExternalSearch::new(problem, may_skip, transitions);
     match search.run(state, meter) {
-        Ok(true) => SearchResult::Order(search.steps_from(0).collect()),
-        Ok(false) => SearchResult::NoOrder(search.progress),
-        Err(end) => SearchResult::Ended(end, search.progress),
+        Ok(true) => ExternalSearchResult::Linearizable(search.steps_from(0).collect()),
+        Ok(false) => ExternalSearchResult::NotLinearizable(search.progress),
+        Err(cutoff) => ExternalSearchResult::Unknown(cutoff, search.progress),
     }
 }
 
 /// A configuration from which a search can be resumed.
-pub(super) struct Checkpoint {
+pub(super) struct SearchCheckpoint {
     pub(super) state: u32,
     /// Items already linearized although they are optional or return at or after the boundary.
     pub(super) early: Vec<u32>,
@@ -81,20 +81,20 @@ pub(super) struct Checkpoint {
 
 /// For a non-linearizable problem, returns the configurations that include everything returning
 /// before the item `boundary`. Returns `None` if the budget runs out.
-pub(super) fn checkpoints(
-    problem: &Problem<u32>,
+pub(super) fn find_checkpoints(
+    problem: &SearchProblem<u32>,
     boundary: u32,
-    transitions: &mut Transitions<'_>,
-    meter: &Meter<'_>,
-) -> Option<Vec<Checkpoint>> {
-    let mut search = Search::new(problem, &|_| false, transitions);
-    search.boundary = search.pending.return_place(boundary);
-    search.run(INITIAL, meter).ok().map(|_| search.checkpoints)
+    transitions: &mut TransitionCache<'_>,
+    meter: &BudgetMeter<'_>,
+) -> Option<Vec<SearchCheckpoint>> {
+    let mut search = ExternalSearch::new(problem, &|_| false, transitions);
+    search.boundary = search.pending.return_position(boundary);
+    search.run(INITIAL_STATE, meter).ok().map(|_| search.checkpoints)
 }
 
 /// An item to linearize next, and the resulting configuration.
 #[derive(Clone, Copy)]
-struct Move {
+struct SearchMove {
     item: u32,
     state: u32,
     /// Head of the list of optional items used so far.
@@ -102,8 +102,8 @@ struct Move {
 }
 
 /// A configuration on the current depth-first path.
-struct Frame {
-    reached_by: Move,
+struct ExternalFrame {
+    reached_by: SearchMove,
     /// Offset of this frame's untried moves in [`ExternalSearch::moves`].
     moves_start: usize,
     /// Number of this frame's candidates already turned into moves.
@@ -111,47 +111,47 @@ struct Frame {
 }
 
 /// A node of a linked list. Lists share their tails.
-struct Link {
+struct ListLink {
     value: u32,
     next: u32,
 }
 
-struct Search<'a, 'm> {
-    problem: &'a Problem<u32>,
+struct ExternalSearch<'a, 'm> {
+    problem: &'a SearchProblem<u32>,
     may_skip: &'a dyn Fn(u32) -> bool,
-    transitions: &'a mut Transitions<'m>,
-    pending: Pending,
+    transitions: &'a mut TransitionCache<'m>,
+    pending: PendingEvents,
     candidates: Vec<u32>,
     /// The current path, starting with the initial configuration.
-    frames: Vec<Frame>,
-    moves: Vec<Move>,
+    frames: Vec<ExternalFrame>,
+    moves: Vec<SearchMove>,
     /// Hash of the required items on the current path.
     hash: u128,
     /// For each item, whether it is optional and on the current path.
     is_used: Vec<bool>,
     /// Maps the hash of required items and state to the list of optional-item sets visited with it.
     visited: FxHashMap<u128, u32>,
-    links: Vec<Link>,
+    links: Vec<ListLink>,
     comparisons: u64,
-    progress: Progress,
+    progress: ExternalProgress,
     /// Length of the prefix of `progress.order` that still matches the current path.
     unchanged_steps: usize,
     /// Position of the return event at which a path stops and becomes a checkpoint.
     boundary: u32,
-    checkpoints: Vec<Checkpoint>,
+    checkpoints: Vec<SearchCheckpoint>,
 }
 
-impl<'a, 'm> Search<'a, 'm> {
+impl<'a, 'm> ExternalSearch<'a, 'm> {
     fn new(
-        problem: &'a Problem<u32>,
+        problem: &'a SearchProblem<u32>,
         may_skip: &'a dyn Fn(u32) -> bool,
-        transitions: &'a mut Transitions<'m>,
-    ) -> Search<'a, 'm> {
-        Search {
+        transitions: &'a mut TransitionCache<'m>,
+    ) -> ExternalSearch<'a, 'm> {
+        ExternalSearch {
             problem,
             may_skip,
             transitions,
-            pending: Pending::of(problem),
+            pending: PendingEvents::new(problem),
             candidates: Vec::new(),
             frames: Vec::new(),
             moves: Vec::new(),
@@ -160,7 +160,7 @@ impl<'a, 'm> Search<'a, 'm> {
             visited: FxHashMap::default(),
             links: Vec::new(),
             comparisons: 0,
-            progress: Progress::default(),
+            progress: ExternalProgress::default(),
             unchanged_steps: 0,
             boundary: u32::MAX,
             checkpoints: Vec::new(),
@@ -168,21 +168,21 @@ impl<'a, 'm> Search<'a, 'm> {
     }
 
     /// Returns whether a linearization exists. If so, the current path holds it.
-    fn run(&mut self, state: u32, meter: &Meter<'_>) -> Result<bool, Ended> {
-        let start = Move { item: END, state, optional: END };
+    fn run(&mut self, state: u32, meter: &BudgetMeter<'_>) -> Result<bool, SearchCutoff> {
+        let start = SearchMove { item: END, state, optional: END };
         self.visit(self.hash, start);
-        self.frames.push(Frame { reached_by: start, moves_start: 0, expanded: 0 });
+        self.frames.push(ExternalFrame { reached_by: start, moves_start: 0, expanded: 0 });
         while let Some(frame) = self.frames.last() {
             if self.pending.is_done() {
                 return Ok(true);
             }
             let has_moves = self.moves.len() > frame.moves_start;
             if let Some(next) = self.moves.pop_if(|_| has_moves) {
-                self.follow(next);
+                self.apply_move(next);
             } else if !self.expand(meter)? {
                 self.backtrack();
             }
-            meter.hold(self.bytes())?;
+            meter.check_memory(self.bytes())?;
             meter.spend(std::mem::take(&mut self.comparisons))?;
         }
         Ok(false)
@@ -190,19 +190,19 @@ impl<'a, 'm> Search<'a, 'm> {
 
     /// Turns the next candidates of the current configuration into moves. Returns false if none is
     /// left.
-    fn expand(&mut self, meter: &Meter<'_>) -> Result<bool, Ended> {
+    fn expand(&mut self, meter: &BudgetMeter<'_>) -> Result<bool, SearchCutoff> {
         let depth = self.frames.len() - 1;
-        let Frame { reached_by: here, expanded, .. } = self.frames[depth];
+        let ExternalFrame { reached_by: here, expanded, .. } = self.frames[depth];
         let due = self.pending.candidates(&mut self.candidates);
         self.comparisons += self.candidates.len() as u64;
         if let Some(due) = due.filter(|_| expanded == 0) {
-            if self.pending.return_place(due) >= self.boundary {
+            if self.pending.return_position(due) >= self.boundary {
                 self.record_checkpoint(here.state);
                 return Ok(false);
             }
             self.record_progress(due, here.state);
             if (self.may_skip)(*self.problem.op(due)) {
-                self.moves.push(Move { item: due, ..here });
+                self.moves.push(SearchMove { item: due, ..here });
             }
         }
         // Required candidates come first.
@@ -216,7 +216,7 @@ impl<'a, 'm> Search<'a, 'm> {
             let states = self.transitions.successors(here.state, *problem.op(item)).to_vec();
             for state in states.into_iter().rev() {
                 if required > 0 {
-                    self.moves.push(Move { item, state, ..here });
+                    self.moves.push(SearchMove { item, state, ..here });
                 } else if state != here.state {
                     self.add_optional_move(item, state, here.optional);
                 }
@@ -226,7 +226,7 @@ impl<'a, 'm> Search<'a, 'm> {
     }
 
     fn add_optional_move(&mut self, item: u32, state: u32, used_before: u32) {
-        let next = Move { item, state, optional: self.link(item, used_before) };
+        let next = SearchMove { item, state, optional: self.push_link(item, used_before) };
         self.is_used[item as usize] = true;
         if self.visit(self.hash, next) {
             self.moves.push(next);
@@ -236,9 +236,9 @@ impl<'a, 'm> Search<'a, 'm> {
         self.is_used[item as usize] = false;
     }
 
-    fn follow(&mut self, next: Move) {
+    fn apply_move(&mut self, next: SearchMove) {
         if self.is_required(next.item) {
-            let hash = self.hash.wrapping_add(number(OPERATIONS, next.item.into()));
+            let hash = self.hash.wrapping_add(hash_id(OPERATION_SALT, next.item.into()));
             if !self.visit(hash, next) {
                 return;
             }
@@ -246,17 +246,21 @@ impl<'a, 'm> Search<'a, 'm> {
         } else {
             self.is_used[next.item as usize] = true;
         }
-        self.pending.place(next.item);
-        self.frames.push(Frame { reached_by: next, moves_start: self.moves.len(), expanded: 0 });
+        self.pending.remove(next.item);
+        self.frames.push(ExternalFrame {
+            reached_by: next,
+            moves_start: self.moves.len(),
+            expanded: 0,
+        });
     }
 
     fn backtrack(&mut self) {
         let Some(frame) = self.frames.pop().filter(|_| !self.frames.is_empty()) else { return };
         let item = frame.reached_by.item;
         self.unchanged_steps = self.unchanged_steps.min(self.frames.len() - 1);
-        self.pending.put_back(item);
+        self.pending.restore(item);
         if self.is_required(item) {
-            self.hash = self.hash.wrapping_sub(number(OPERATIONS, item.into()));
+            self.hash = self.hash.wrapping_sub(hash_id(OPERATION_SALT, item.into()));
         } else {
             self.is_used[item as usize] = false;
         }
@@ -264,30 +268,31 @@ impl<'a, 'm> Search<'a, 'm> {
 
     /// Records the configuration after a move, with the optional items in `is_used`. Returns false
     /// if an earlier configuration dominates it.
-    fn visit(&mut self, required_hash: u128, reached_by: Move) -> bool {
-        let hash = required_hash.wrapping_add(number(STATES, reached_by.state.into()));
+    fn visit(&mut self, required_hash: u128, reached_by: SearchMove) -> bool {
+        let hash = required_hash.wrapping_add(hash_id(STATE_SALT, reached_by.state.into()));
         let earlier = self.visited.get(&hash).copied().unwrap_or(END);
-        let is_dominated = list(&self.links, earlier).any(|optional| {
-            list(&self.links, optional).all(|item| {
+        let is_dominated = iter_list(&self.links, earlier).any(|optional| {
+            iter_list(&self.links, optional).all(|item| {
                 self.comparisons += 1;
                 self.is_used[item as usize]
             })
         });
         if !is_dominated {
-            let head = self.link(reached_by.optional, earlier);
+            let head = self.push_link(reached_by.optional, earlier);
             self.visited.insert(hash, head);
         }
         !is_dominated
     }
 
     fn record_progress(&mut self, due: u32, state: u32) {
-        let position = |item| self.pending.return_place(item);
+        let position = |item| self.pending.return_position(item);
         if self.progress.next_due.is_none_or(|best| position(due) > position(best)) {
             let mut order = std::mem::take(&mut self.progress.order);
             order.truncate(self.unchanged_steps);
             order.extend(self.steps_from(self.unchanged_steps));
             self.unchanged_steps = order.len();
-            self.progress = Progress { order, next_due: Some(due), states: FxHashSet::default() };
+            self.progress =
+                ExternalProgress { order, next_due: Some(due), states: FxHashSet::default() };
         }
         if self.progress.next_due == Some(due) {
             self.progress.states.insert(state);
@@ -296,24 +301,24 @@ impl<'a, 'm> Search<'a, 'm> {
 
     fn record_checkpoint(&mut self, state: u32) {
         let is_early = |&item: &u32| {
-            !self.is_required(item) || self.pending.return_place(item) >= self.boundary
+            !self.is_required(item) || self.pending.return_position(item) >= self.boundary
         };
         let items = self.frames[1..].iter().map(|frame| frame.reached_by.item);
         let early = items.filter(is_early).collect();
-        self.checkpoints.push(Checkpoint { state, early });
+        self.checkpoints.push(SearchCheckpoint { state, early });
         self.comparisons += self.frames.len() as u64;
     }
 
     /// Returns the current path without its first `skipped` steps.
-    fn steps_from(&self, skipped: usize) -> impl Iterator<Item = Step> {
-        self.frames[1 + skipped..].iter().map(|frame| Step {
+    fn steps_from(&self, skipped: usize) -> impl Iterator<Item = LinearizedStep> {
+        self.frames[1 + skipped..].iter().map(|frame| LinearizedStep {
             operation: *self.problem.op(frame.reached_by.item),
             state: frame.reached_by.state,
         })
     }
 
-    fn link(&mut self, value: u32, next: u32) -> u32 {
-        self.links.push(Link { value, next });
+    fn push_link(&mut self, value: u32, next: u32) -> u32 {
+        self.links.push(ListLink { value, next });
         (self.links.len() - 1) as u32
     }
 
@@ -324,16 +329,16 @@ impl<'a, 'm> Search<'a, 'm> {
     fn bytes(&self) -> usize {
         // While the table grows, its old allocation and one of twice the size coexist.
         3 * self.visited.capacity() * size_of::<(u128, u32)>()
-            + self.links.capacity() * size_of::<Link>()
-            + self.frames.capacity() * size_of::<Frame>()
-            + self.moves.capacity() * size_of::<Move>()
-            + self.checkpoints.len() * 4 * size_of::<Checkpoint>()
+            + self.links.capacity() * size_of::<ListLink>()
+            + self.frames.capacity() * size_of::<ExternalFrame>()
+            + self.moves.capacity() * size_of::<SearchMove>()
+            + self.checkpoints.len() * 4 * size_of::<SearchCheckpoint>()
             + self.pending.bytes() as usize
             + self.transitions.bytes()
     }
 }
 
-fn list(links: &[Link], head: u32) -> impl Iterator<Item = u32> {
+fn iter_list(links: &[ListLink], head: u32) -> impl Iterator<Item = u32> {
     let first = links.get(head as usize);
     std::iter::successors(first, |link| links.get(link.next as usize)).map(|link| link.value)
 }

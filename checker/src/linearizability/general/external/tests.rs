@@ -19,41 +19,46 @@ const RANDOM_CALLS: usize = 8;
 /// An external model in which each operation carries its own transition table as input:
 /// `[keys, table]`.
 #[derive(Default)]
-struct Tables {
-    asked: Vec<(String, String)>,
+struct TransitionTableModel {
+    queries: Vec<(String, String)>,
     /// Number of transition queries after which the model stops responding.
-    answers_max: Option<usize>,
+    queries_max: Option<usize>,
 }
 
-fn input(operation: &str) -> Value {
+fn parse_input(operation: &str) -> Value {
     serde_json::from_str::<Value>(operation).expect("an operation is JSON")["_input"].take()
 }
 
-fn texts(list: &Value) -> Vec<String> {
+fn json_items(list: &Value) -> Vec<String> {
     list.as_array().expect("a list").iter().map(Value::to_string).collect()
 }
 
-impl ExternalModel for Tables {
+impl ExternalModel for TransitionTableModel {
     fn initial_state(&mut self) -> Option<String> {
         Some("0".into())
     }
 
     fn partition_keys(&mut self, operations: &[String]) -> Option<Vec<Vec<String>>> {
-        Some(operations.iter().map(|operation| texts(&input(operation)[0])).collect())
+        Some(operations.iter().map(|operation| json_items(&parse_input(operation)[0])).collect())
     }
 
     fn next_states(&mut self, state: &str, operations: &[String]) -> Option<Vec<Vec<String>>> {
-        self.asked.extend(operations.iter().map(|it| (state.to_owned(), it.clone())));
-        if self.answers_max.is_some_and(|most| self.asked.len() > most) {
+        self.queries.extend(operations.iter().map(|it| (state.to_owned(), it.clone())));
+        if self.queries_max.is_some_and(|most| self.queries.len() > most) {
             return None;
         }
         let state: usize = state.parse().ok()?;
-        Some(operations.iter().map(|operation| texts(&input(operation)[1][state])).collect())
+        Some(
+            operations
+                .iter()
+                .map(|operation| json_items(&parse_input(operation)[1][state]))
+                .collect(),
+        )
     }
 }
 
 #[derive(Clone, Debug)]
-struct Call {
+struct TransitionTableCall {
     keys: Vec<u8>,
     table: Vec<Vec<usize>>,
     start: u64,
@@ -62,20 +67,26 @@ struct Call {
 }
 
 /// Builds a successful call in partition 0.
-fn call(start: u64, end: u64, table: impl Fn(usize) -> Vec<usize>) -> Call {
-    Call { keys: vec![0], table: (0..STATES).map(table).collect(), start, end, outcome: "ok" }
+fn ok_call(start: u64, end: u64, table: impl Fn(usize) -> Vec<usize>) -> TransitionTableCall {
+    TransitionTableCall {
+        keys: vec![0],
+        table: (0..STATES).map(table).collect(),
+        start,
+        end,
+        outcome: "ok",
+    }
 }
 
-fn write(start: u64, value: usize) -> Call {
-    call(start, start + 1, |_| vec![value])
+fn write_call(start: u64, value: usize) -> TransitionTableCall {
+    ok_call(start, start + 1, |_| vec![value])
 }
 
-fn read(start: u64, value: usize) -> Call {
-    call(start, start + 1, |state| if state == value { vec![state] } else { vec![] })
+fn read_call(start: u64, value: usize) -> TransitionTableCall {
+    ok_call(start, start + 1, |state| if state == value { vec![state] } else { vec![] })
 }
 
 /// Builds a history in which each operation's process number is the index of its call.
-fn history_of(calls: &[Call]) -> History {
+fn history_from_calls(calls: &[TransitionTableCall]) -> History {
     let mut events = Vec::new();
     for (process, call) in calls.iter().enumerate() {
         for (time, kind) in [(call.start, "invoke"), (call.end, call.outcome)] {
@@ -90,29 +101,48 @@ fn history_of(calls: &[Call]) -> History {
     History::read(lines.as_bytes()).expect("a history")
 }
 
-fn checked(calls: &[Call]) -> ExternalCheck {
-    check_external(&history_of(calls), &mut Tables::default(), &Options::default())
+fn check_calls(calls: &[TransitionTableCall]) -> ExternalCheckResult {
+    check_external(
+        &history_from_calls(calls),
+        &mut TransitionTableModel::default(),
+        &Options::default(),
+    )
 }
 
 /// Returns whether some subset of `remaining` that includes all `needed` calls can be linearized
 /// from `state`.
-fn has_order(calls: &[Call], left: &[usize], needed: &BTreeSet<usize>, state: usize) -> bool {
+fn has_linearization(
+    calls: &[TransitionTableCall],
+    remaining: &[usize],
+    needed: &BTreeSet<usize>,
+    state: usize,
+) -> bool {
     let precedes = |a: usize, b: usize| calls[a].outcome != "info" && calls[a].end < calls[b].start;
-    left.iter().all(|call| !needed.contains(call))
-        || left.iter().any(|&next| {
-            let (passed, rest): (Vec<usize>, Vec<usize>) =
-                left.iter().filter(|&&other| other != next).partition(|&&it| precedes(it, next));
+    remaining.iter().all(|call| !needed.contains(call))
+        || remaining.iter().any(|&next| {
+            let (passed, rest): (Vec<usize>, Vec<usize>) = remaining
+                .iter()
+                .filter(|&&other| other != next)
+                .partition(|&&it| precedes(it, next));
             passed.iter().all(|call| !needed.contains(call))
-                && calls[next].table[state].iter().any(|&it| has_order(calls, &rest, needed, it))
+                && calls[next].table[state]
+                    .iter()
+                    .any(|&it| has_linearization(calls, &rest, needed, it))
         })
 }
 
-fn random_call(random: &mut ChaCha8Rng, span: u64) -> Call {
-    let start = random.random_range(0..span);
-    let mut successors = |_| (0..STATES).filter(|_| random.random_bool(0.4)).collect();
+fn random_call(rng: &mut ChaCha8Rng, span: u64) -> TransitionTableCall {
+    let start = rng.random_range(0..span);
+    let mut successors = |_| (0..STATES).filter(|_| rng.random_bool(0.4)).collect();
     let table = (0..STATES).map(&mut successors).collect();
-    let outcome = ["ok", "ok", "ok", "fail", "info", "info"][random.random_range(0..6)];
-    Call { keys: vec![0], table, start, end: start + random.random_range(0..5), outcome }
+    let outcome = ["ok", "ok", "ok", "fail", "info", "info"][rng.random_range(0..6)];
+    TransitionTableCall {
+        keys: vec![0],
+        table,
+        start,
+        end: start + rng.random_range(0..5),
+        outcome,
+    }
 }
 
 #[test]
@@ -129,37 +159,37 @@ fn counterexamples_that_rely_on_earlier_operations_agree_with_brute_force() {
 
 /// Returns the number of counterexamples that assume operations which they do not show.
 fn compare_with_brute_force(n_rounds: usize) -> usize {
-    let mut random = ChaCha8Rng::seed_from_u64(49);
+    let mut rng = ChaCha8Rng::seed_from_u64(49);
     let (mut valid, mut invalid, mut with_assumptions) = (0, 0, 0);
     for round in 0..n_rounds {
         // In long histories, no-op calls precede a final read, so that the window of a
         // counterexample begins among the random calls.
         let is_long = round % 2 == 0;
-        let (count, span) =
-            if is_long { (RANDOM_CALLS, 6) } else { (random.random_range(1..9), 12) };
-        let mut calls: Vec<Call> = (0..count).map(|_| random_call(&mut random, span)).collect();
+        let (count, span) = if is_long { (RANDOM_CALLS, 6) } else { (rng.random_range(1..9), 12) };
+        let mut calls: Vec<TransitionTableCall> =
+            (0..count).map(|_| random_call(&mut rng, span)).collect();
         if is_long {
             for call in &mut calls {
-                let (value, is_write) = (random.random_range(0..STATES), random.random_bool(0.5));
+                let (value, is_write) = (rng.random_range(0..STATES), rng.random_bool(0.5));
                 let next = |state| vec![if is_write { value } else { state }];
                 call.table = (0..STATES).map(next).collect();
                 call.table[(value + 1) % STATES].retain(|_| is_write);
             }
-            calls[RANDOM_CALLS - 1] = read(60, random.random_range(0..STATES));
-            let idle = |index: u64| call(20 + 2 * index, 21 + 2 * index, |state| vec![state]);
-            calls.extend((0..random.random_range(13..16)).map(idle));
+            calls[RANDOM_CALLS - 1] = read_call(60, rng.random_range(0..STATES));
+            let idle = |index: u64| ok_call(20 + 2 * index, 21 + 2 * index, |state| vec![state]);
+            calls.extend((0..rng.random_range(13..16)).map(idle));
         }
-        let history = history_of(&calls);
-        let mut model = Tables::default();
+        let history = history_from_calls(&calls);
+        let mut model = TransitionTableModel::default();
         let check = check_external(&history, &mut model, &Options::default());
-        assert_eq!(model.asked.iter().collect::<BTreeSet<_>>().len(), model.asked.len());
+        assert_eq!(model.queries.iter().collect::<BTreeSet<_>>().len(), model.queries.len());
         let all: Vec<usize> = (0..calls.len()).collect();
         let mut required: Vec<usize> = all.clone();
         required.retain(|&call| calls[call].outcome != "info");
         // The idle calls change nothing and overlap nothing, and would only slow brute force down.
         let is_idle = |call: &usize| is_long && *call >= RANDOM_CALLS;
         let all: Vec<usize> = all.into_iter().filter(|call| !is_idle(call)).collect();
-        let expected = has_order(&calls, &all, &required.iter().copied().collect(), 0);
+        let expected = has_linearization(&calls, &all, &required.iter().copied().collect(), 0);
         let verdict = if expected { Verdict::Valid } else { Verdict::Invalid };
         assert_eq!(check.results[0].answer.verdict(), verdict, "{calls:?}");
         assert_eq!(check.counterexample.is_none(), expected);
@@ -168,13 +198,13 @@ fn compare_with_brute_force(n_rounds: usize) -> usize {
         let call_of = |&index: &usize| history.operations[index].process as usize;
         required.sort_by_key(|&call| (calls[call].end, calls[call].start));
         let shown = found.operations.iter().map(call_of).filter(|call| required.contains(call));
-        let needed: BTreeSet<usize> = shown.chain(required[..found.assumed].to_vec()).collect();
-        assert!(!has_order(&calls, &all, &needed, 0), "{calls:?}");
-        with_assumptions += usize::from(found.assumed > 0);
-        let is_removable = |call: &&usize| !required[..found.assumed].contains(call);
+        let needed: BTreeSet<usize> = shown.chain(required[..found.n_assumed].to_vec()).collect();
+        assert!(!has_linearization(&calls, &all, &needed, 0), "{calls:?}");
+        with_assumptions += usize::from(found.n_assumed > 0);
+        let is_removable = |call: &&usize| !required[..found.n_assumed].contains(call);
         for call in needed.iter().filter(|_| found.operations.len() > 2).filter(is_removable) {
             let fewer = needed.iter().copied().filter(|other| other != call).collect();
-            assert!(has_order(&calls, &all, &fewer, 0), "{call} is not needed: {calls:?}");
+            assert!(has_linearization(&calls, &all, &fewer, 0), "{call} is not needed: {calls:?}");
         }
         assert!(found.state_count > 0);
         for state in &found.states {
@@ -188,54 +218,62 @@ fn compare_with_brute_force(n_rounds: usize) -> usize {
 
 #[test]
 fn a_stale_read_is_shown_with_the_write_that_it_missed() {
-    let mut calls: Vec<Call> = (0..40).map(|index| write(2 * index, 1)).collect();
-    calls.extend([write(100, 2), call(102, 103, |state| vec![state]), read(104, 1)]);
-    let found = checked(&calls).counterexample.unwrap();
-    assert_eq!((found.operations, found.assumed), (vec![42, 40], 0));
+    let mut calls: Vec<TransitionTableCall> =
+        (0..40).map(|index| write_call(2 * index, 1)).collect();
+    calls.extend([write_call(100, 2), ok_call(102, 103, |state| vec![state]), read_call(104, 1)]);
+    let found = check_calls(&calls).counterexample.unwrap();
+    assert_eq!((found.operations, found.n_assumed), (vec![42, 40], 0));
     assert_eq!(found.states, ["2"]);
-    calls.extend((100..700).map(|index| write(2 * index, 1)));
-    calls[42] = read(104, 2);
-    calls.extend([write(2_000, 2), read(2_002, 1)]);
-    let found = checked(&calls).counterexample.unwrap();
-    assert_eq!((found.operations, found.assumed), (vec![644, 643], 629));
+    calls.extend((100..700).map(|index| write_call(2 * index, 1)));
+    calls[42] = read_call(104, 2);
+    calls.extend([write_call(2_000, 2), read_call(2_002, 1)]);
+    let found = check_calls(&calls).counterexample.unwrap();
+    assert_eq!((found.operations, found.n_assumed), (vec![644, 643], 629));
 }
 
 #[test]
 fn operations_with_several_keys_join_partitions_and_one_without_joins_all() {
-    let on = |keys: &[u8], call: Call| Call { keys: keys.to_vec(), ..call };
-    let mut calls = vec![on(&[1], write(0, 1)), on(&[2], read(2, 0)), on(&[3], read(4, 0))];
-    let verdicts = |calls: &[Call]| -> Vec<(String, Verdict)> {
-        checked(calls).results.into_iter().map(|it| (it.name, it.answer.verdict())).collect()
+    let on = |keys: &[u8], call: TransitionTableCall| TransitionTableCall {
+        keys: keys.to_vec(),
+        ..call
+    };
+    let mut calls =
+        vec![on(&[1], write_call(0, 1)), on(&[2], read_call(2, 0)), on(&[3], read_call(4, 0))];
+    let verdicts = |calls: &[TransitionTableCall]| -> Vec<(String, Verdict)> {
+        check_calls(calls).results.into_iter().map(|it| (it.name, it.answer.verdict())).collect()
     };
     assert_eq!(verdicts(&calls), ["1", "2", "3"].map(|name| (name.into(), Verdict::Valid)));
-    calls.push(on(&[3, 1], write(6, 2)));
+    calls.push(on(&[3, 1], write_call(6, 2)));
     assert_eq!(verdicts(&calls), [("1, 3".into(), Verdict::Invalid), ("2".into(), Verdict::Valid)]);
-    calls.push(on(&[], write(8, 2)));
+    calls.push(on(&[], write_call(8, 2)));
     assert_eq!(verdicts(&calls), [(String::new(), Verdict::Invalid)]);
 }
 
 #[test]
 fn many_unknown_writes_do_not_multiply_the_search() {
-    let unknown = |index| Call { outcome: "info", ..write(index, index as usize % 2) };
-    let mut calls: Vec<Call> = (0..40).map(unknown).collect();
-    calls.push(read(100, 2));
+    let unknown =
+        |index| TransitionTableCall { outcome: "info", ..write_call(index, index as usize % 2) };
+    let mut calls: Vec<TransitionTableCall> = (0..40).map(unknown).collect();
+    calls.push(read_call(100, 2));
     let budget = Budget { configurations: 10_000, ..Budget::default() };
     let options = Options { budget, ..Options::default() };
-    let check = check_external(&history_of(&calls), &mut Tables::default(), &options);
+    let check =
+        check_external(&history_from_calls(&calls), &mut TransitionTableModel::default(), &options);
     assert_eq!(check.results[0].answer.verdict(), Verdict::Invalid);
 }
 
 #[test]
 fn a_hard_partition_stays_unknown_and_hides_no_violation() {
-    let mut calls: Vec<Call> = (0..30).map(|_| call(0, 9, |state| vec![state])).collect();
-    calls.extend([read(10, 1), Call { keys: vec![1], ..read(20, 1) }]);
-    let history = history_of(&calls);
-    let usual = Budget::default();
+    let mut calls: Vec<TransitionTableCall> =
+        (0..30).map(|_| ok_call(0, 9, |state| vec![state])).collect();
+    calls.extend([read_call(10, 1), TransitionTableCall { keys: vec![1], ..read_call(20, 1) }]);
+    let history = history_from_calls(&calls);
+    let default = Budget::default();
     for budget in
-        [usual, Budget { configurations: 2_000, ..usual }, Budget { bytes: 50_000, ..usual }]
+        [default, Budget { configurations: 2_000, ..default }, Budget { bytes: 50_000, ..default }]
     {
         let options = Options { budget, ..Options::default() };
-        let check = check_external(&history, &mut Tables::default(), &options);
+        let check = check_external(&history, &mut TransitionTableModel::default(), &options);
         let verdicts: Vec<Verdict> = check.results.iter().map(|it| it.answer.verdict()).collect();
         assert_eq!(verdicts, [Verdict::Unknown, Verdict::Invalid]);
     }
@@ -243,15 +281,17 @@ fn a_hard_partition_stays_unknown_and_hides_no_violation() {
 
 #[test]
 fn a_model_that_stops_answering_leaves_the_verdict_unknown() {
-    let history = history_of(&[write(0, 1), read(2, 1), read(4, 2)]);
-    let mut model = Tables { answers_max: Some(2), ..Tables::default() };
+    let history = history_from_calls(&[write_call(0, 1), read_call(2, 1), read_call(4, 2)]);
+    let mut model =
+        TransitionTableModel { queries_max: Some(2), ..TransitionTableModel::default() };
     let check = check_external(&history, &mut model, &Options::default());
     assert_eq!(check.results[0].answer.verdict(), Verdict::Unknown);
 }
 
 #[test]
 fn the_completion_overrides_fields_of_the_invocation_but_no_member() {
-    let mut history = history_of(&[Call { outcome: "info", ..write(3, 1) }]);
+    let mut history =
+        history_from_calls(&[TransitionTableCall { outcome: "info", ..write_call(3, 1) }]);
     let mut fields = crate::history::extra_fields::ExtraFields::default();
     for (line, name, json) in [
         (1, "etag", "1"),

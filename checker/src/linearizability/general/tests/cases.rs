@@ -1,22 +1,24 @@
 //! Tests hand-written corner cases of each model.
 
 use crate::history::History;
-use crate::linearizability::general::{Answer, Confirmed, ModelChoice, ModelResult, check_model};
-use crate::linearizability::{Budget, Ended, ObjectResult, Options, check_objects};
+use crate::linearizability::general::{
+    ModelChoice, ModelResult, ModelVerdict, WindowConfirmation, check_model,
+};
+use crate::linearizability::{Budget, ObjectResult, Options, SearchCutoff, check_objects};
 use crate::verdict::Verdict;
 
 /// Builds a history from rows `process f value invoked returned
 /// observed`. A dash as `returned` means an unknown outcome, and `fail` as `observed` a definite
 /// failure.
-fn history(key: &str, rows: &str) -> History {
+fn history_from_rows(key_field: &str, rows: &str) -> History {
     let mut events: Vec<(u64, bool, String)> = Vec::new();
     for row in rows.lines().map(str::trim).filter(|row| !row.is_empty()) {
-        let words: Vec<&str> = row.split_whitespace().collect();
-        let [process, f, argument, invoked, returned, seen] = words[..] else { panic!("{row}") };
+        let columns: Vec<&str> = row.split_whitespace().collect();
+        let [process, f, argument, invoked, returned, seen] = columns[..] else { panic!("{row}") };
         let mut push = |time: &str, kind: &str, value: &str| {
             let time: u64 = time.parse().unwrap();
             let line = format!(
-                r#"{{"time":{time},"type":"{kind}","process":{process},"f":"{f}",{key}"value":{value}}}"#
+                r#"{{"time":{time},"type":"{kind}","process":{process},"f":"{f}",{key_field}"value":{value}}}"#
             );
             events.push((time, kind != "invoke", line));
         };
@@ -32,13 +34,13 @@ fn history(key: &str, rows: &str) -> History {
     History::read(lines.join("\n").as_bytes()).unwrap()
 }
 
-fn results(model: ModelChoice, rows: &str) -> Vec<ModelResult> {
-    check_model(&history(r#""key":"k","#, rows), model, &Options::default())
+fn check_rows(model: ModelChoice, rows: &str) -> Vec<ModelResult> {
+    check_model(&history_from_rows(r#""key":"k","#, rows), model, &Options::default())
 }
 
 #[track_caller]
-fn check(model: ModelChoice, rows: &str, expected: Verdict) -> ModelResult {
-    let mut results = results(model, rows);
+fn assert_verdict(model: ModelChoice, rows: &str, expected: Verdict) -> ModelResult {
+    let mut results = check_rows(model, rows);
     assert_eq!(results.len(), 1, "{results:#?}");
     assert_eq!(results[0].answer.verdict(), expected, "{results:#?}");
     results.remove(0)
@@ -46,16 +48,28 @@ fn check(model: ModelChoice, rows: &str, expected: Verdict) -> ModelResult {
 
 #[test]
 fn operations_that_touch_in_time_are_concurrent() {
-    check(ModelChoice::Mutex, "0 release null 5 9 null\n1 acquire null 0 5 null", Verdict::Valid);
-    check(ModelChoice::Mutex, "0 release null 0 5 null\n1 acquire null 5 9 null", Verdict::Valid);
-    check(ModelChoice::Mutex, "0 release null 0 5 null\n1 acquire null 6 9 null", Verdict::Invalid);
+    assert_verdict(
+        ModelChoice::Mutex,
+        "0 release null 5 9 null\n1 acquire null 0 5 null",
+        Verdict::Valid,
+    );
+    assert_verdict(
+        ModelChoice::Mutex,
+        "0 release null 0 5 null\n1 acquire null 5 9 null",
+        Verdict::Valid,
+    );
+    assert_verdict(
+        ModelChoice::Mutex,
+        "0 release null 0 5 null\n1 acquire null 6 9 null",
+        Verdict::Invalid,
+    );
 }
 
 #[test]
 fn an_unknown_addition_counts_or_not_and_at_any_time_later() {
     let rows = "0 add 5 0 - x\n1 read null 10 11 0\n1 read null 20 21 5";
-    check(ModelChoice::Counter, rows, Verdict::Valid);
-    check(
+    assert_verdict(ModelChoice::Counter, rows, Verdict::Valid);
+    assert_verdict(
         ModelChoice::Counter,
         "0 add 5 0 - x\n1 read null 10 11 5\n1 read null 20 21 0",
         Verdict::Invalid,
@@ -64,7 +78,8 @@ fn an_unknown_addition_counts_or_not_and_at_any_time_later() {
 
 #[test]
 fn a_sum_between_the_bounds_may_still_be_out_of_reach() {
-    let result = check(ModelChoice::Counter, "0 add 5 0 - x\n1 read null 2 3 3", Verdict::Invalid);
+    let result =
+        assert_verdict(ModelChoice::Counter, "0 add 5 0 - x\n1 read null 2 3 3", Verdict::Invalid);
     assert_eq!(result.algorithm, "search");
 }
 
@@ -74,22 +89,23 @@ fn a_counter_past_64_bits_is_added_up() {
     let rows = format!(
         "0 add {max} 0 1 {max}\n0 add {max} 2 3 {max}\n0 add -{max} 4 5 -{max}\n0 read null 6 7 {max}"
     );
-    check(ModelChoice::Counter, &rows, Verdict::Valid);
+    assert_verdict(ModelChoice::Counter, &rows, Verdict::Valid);
 }
 
 #[test]
-fn an_answer_with_a_value_twice_is_refuted_with_that_value_s_additions() {
+fn a_read_with_a_duplicate_is_refuted_with_the_additions_of_that_value() {
     // The window must include the addition as well as the read, or the verifier rejects it.
-    let result = check(ModelChoice::Set, "0 add 2 0 5 2\n1 read null 6 7 [2,2]", Verdict::Invalid);
-    let Answer::Invalid(refusal) = result.answer else { unreachable!() };
-    assert_eq!(refusal.window, [0, 1]);
+    let result =
+        assert_verdict(ModelChoice::Set, "0 add 2 0 5 2\n1 read null 6 7 [2,2]", Verdict::Invalid);
+    let ModelVerdict::Invalid(refutation) = result.answer else { unreachable!() };
+    assert_eq!(refutation.window, [0, 1]);
 }
 
 #[test]
 fn a_definite_failure_did_not_happen() {
-    check(ModelChoice::Set, "0 add 1 0 1 fail\n1 read null 2 3 [1]", Verdict::Invalid);
-    check(ModelChoice::Set, "0 add 1 0 1 fail\n1 read null 2 3 []", Verdict::Valid);
-    check(
+    assert_verdict(ModelChoice::Set, "0 add 1 0 1 fail\n1 read null 2 3 [1]", Verdict::Invalid);
+    assert_verdict(ModelChoice::Set, "0 add 1 0 1 fail\n1 read null 2 3 []", Verdict::Valid);
+    assert_verdict(
         ModelChoice::Queue,
         "0 dequeue null 0 1 fail\n1 enqueue 1 2 3 1\n1 dequeue null 4 5 1",
         Verdict::Valid,
@@ -101,41 +117,45 @@ fn a_write_of_the_present_value_may_be_needed_later() {
     // Linearizing the second write of 1 early, because it changes nothing, would leave the read of
     // 1 without a writer.
     let rows = "0 write 1 0 1 1\n1 write 1 2 9 1\n2 write 2 3 4 2\n3 read null 5 6 1";
-    check(ModelChoice::Register, rows, Verdict::Valid);
+    assert_verdict(ModelChoice::Register, rows, Verdict::Valid);
 }
 
 #[test]
-fn a_failed_cas_says_what_it_saw_or_that_it_differed() {
+fn a_failed_cas_shows_that_the_value_differed_from_the_expected_one() {
     let rows = "0 write 1 0 1 1\n1 cas [1,2] 2 3 fail\n1 read null 4 5 1";
-    check(ModelChoice::CasRegister, rows, Verdict::Invalid);
+    assert_verdict(ModelChoice::CasRegister, rows, Verdict::Invalid);
     let rows = "0 write 1 0 1 1\n1 cas [3,2] 2 3 fail\n1 read null 4 5 1";
-    check(ModelChoice::CasRegister, rows, Verdict::Valid);
+    assert_verdict(ModelChoice::CasRegister, rows, Verdict::Valid);
 }
 
 #[test]
 fn two_values_leave_a_queue_in_the_order_they_came() {
     let rows = "0 enqueue 1 0 1 1\n0 enqueue 2 2 3 2\n0 enqueue 9 4 5 9\n1 dequeue null 6 7 2\n1 dequeue null 8 9 1";
-    let result = check(ModelChoice::Queue, rows, Verdict::Invalid);
+    let result = assert_verdict(ModelChoice::Queue, rows, Verdict::Invalid);
     assert_eq!(result.algorithm, "aspects");
-    let Answer::Invalid(refusal) = result.answer else { unreachable!() };
+    let ModelVerdict::Invalid(refutation) = result.answer else { unreachable!() };
     // 2 was dequeued while 1 was certainly at the head, so the violation is certain when that
     // dequeue completes. 9 and the later dequeue of 1 are irrelevant.
-    assert_eq!(refusal.window.len(), 3);
-    assert_eq!(refusal.confirmed, Confirmed::ByForce);
-    assert_eq!(refusal.certain_ns, 7);
-    assert_eq!(refusal.prefix.len(), 3);
+    assert_eq!(refutation.window.len(), 3);
+    assert_eq!(refutation.confirmed, WindowConfirmation::ByForce);
+    assert_eq!(refutation.certain_ns, 7);
+    assert_eq!(refutation.prefix.len(), 3);
 }
 
 #[test]
 fn an_unseen_dequeue_may_have_taken_what_is_missing() {
     let enqueued = "0 enqueue 1 0 1 1\n0 enqueue 2 2 3 2\n";
-    check(ModelChoice::Queue, &format!("{enqueued}1 dequeue null 6 7 2"), Verdict::Invalid);
-    check(
+    assert_verdict(
+        ModelChoice::Queue,
+        &format!("{enqueued}1 dequeue null 6 7 2"),
+        Verdict::Invalid,
+    );
+    assert_verdict(
         ModelChoice::Queue,
         &format!("{enqueued}1 dequeue null 6 7 2\n2 dequeue null 4 - x"),
         Verdict::Valid,
     );
-    check(
+    assert_verdict(
         ModelChoice::Queue,
         &format!("{enqueued}1 dequeue null 6 7 2\n2 dequeue null 8 - x"),
         Verdict::Invalid,
@@ -147,22 +167,22 @@ fn an_empty_queue_has_no_value_that_was_certainly_there() {
     // 1 is queued until at least 6, and 2 from 4 on. The queue is never empty, although neither
     // element covers the whole dequeue.
     let rows = "0 enqueue 1 0 1 1\n1 enqueue 2 2 4 2\n2 dequeue null 6 9 1\n3 dequeue null 9 12 2\n4 dequeue null 3 8 null";
-    assert_eq!(check(ModelChoice::Queue, rows, Verdict::Invalid).algorithm, "aspects");
+    assert_eq!(assert_verdict(ModelChoice::Queue, rows, Verdict::Invalid).algorithm, "aspects");
     let touching = "0 enqueue 1 0 1 1\n1 enqueue 2 2 6 2\n2 dequeue null 6 9 1\n3 dequeue null 9 12 2\n4 dequeue null 3 8 null";
-    check(ModelChoice::Queue, touching, Verdict::Valid);
+    assert_verdict(ModelChoice::Queue, touching, Verdict::Valid);
 }
 
 #[test]
 fn a_value_enqueued_twice_goes_to_the_search() {
     let rows = "0 enqueue 1 0 1 1\n0 enqueue 1 2 3 1\n1 dequeue null 4 5 1\n1 dequeue null 6 7 1\n1 dequeue null 8 9 null";
-    assert_eq!(check(ModelChoice::Queue, rows, Verdict::Valid).algorithm, "search");
+    assert_eq!(assert_verdict(ModelChoice::Queue, rows, Verdict::Valid).algorithm, "search");
 }
 
 #[test]
-fn a_drain_is_not_judged() {
+fn a_drain_is_not_supported() {
     let rows = "0 enqueue 1 0 1 1\n1 drain null 2 3 [1]";
-    let result = check(ModelChoice::Queue, rows, Verdict::Unknown);
-    let Answer::Unknown(undecided) = result.answer else { unreachable!() };
+    let result = assert_verdict(ModelChoice::Queue, rows, Verdict::Unknown);
+    let ModelVerdict::Unknown(undecided) = result.answer else { unreachable!() };
     assert_eq!(
         undecided.reason,
         "`drain` on line 3 is not an operation of a queue: the model does not support its name or its value"
@@ -173,15 +193,15 @@ fn a_drain_is_not_judged() {
 fn two_reads_of_a_set_that_each_miss_what_the_other_saw() {
     let rows =
         "0 add 1 0 9 1\n1 add 2 0 9 2\n4 add 3 0 1 3\n2 read null 2 8 [1,3]\n3 read null 2 8 [3,2]";
-    let result = check(ModelChoice::Set, rows, Verdict::Invalid);
-    let Answer::Invalid(refusal) = result.answer else { unreachable!() };
-    assert_eq!((result.algorithm, refusal.window.len()), ("chain", 4));
-    assert_eq!(refusal.values.map(|values| values.len()), Some(2));
+    let result = assert_verdict(ModelChoice::Set, rows, Verdict::Invalid);
+    let ModelVerdict::Invalid(refutation) = result.answer else { unreachable!() };
+    assert_eq!((result.algorithm, refutation.window.len()), ("chain", 4));
+    assert_eq!(refutation.values.map(|values| values.len()), Some(2));
 }
 
 #[test]
-fn elements_are_judged_alone_where_nobody_reads_the_whole_set() {
-    let results = results(
+fn elements_are_checked_separately_if_no_operation_reads_the_whole_set() {
+    let results = check_rows(
         ModelChoice::Set,
         "0 add 1 0 1 1\n1 contains 1 2 3 false\n2 add 2 0 1 2\n3 contains 2 2 3 true",
     );
@@ -195,14 +215,14 @@ fn keys_are_joined_only_where_a_transaction_spans_them() {
     let rows = r#"0 txn [["w","a",1],["w","b",1]] 0 1 [["w","a",1],["w","b",1]]
         1 txn [["r","a",null],["r","b",null]] 2 3 [["r","a",1],["r","b",null]]
         2 txn [["w","c",1]] 0 1 [["w","c",1]]"#;
-    let results = check_model(&history("", rows), ModelChoice::Kv, &Options::default());
+    let results = check_model(&history_from_rows("", rows), ModelChoice::Kv, &Options::default());
     let verdicts: Vec<(&str, Verdict)> =
         results.iter().map(|result| (&result.name[..], result.answer.verdict())).collect();
     assert_eq!(verdicts, [("a, b", Verdict::Invalid), ("c", Verdict::Valid)]);
 }
 
 /// Returns rows with 48 concurrent writes and compare-and-sets, which make the search expensive.
-fn hard() -> String {
+fn hard_search_rows() -> String {
     let row = |n: u32| format!("{n} cas [{},{}] 0 100 x\n", 100 + n, 200 + n);
     let reads = "90 write 1 0 1 1\n91 read null 200 201 7\n";
     let writes: String =
@@ -212,14 +232,17 @@ fn hard() -> String {
 
 #[test]
 fn a_budget_ends_the_search_at_the_same_configuration_every_time() {
-    let history = history(r#""key":"k","#, &hard());
+    let history = history_from_rows(r#""key":"k","#, &hard_search_rows());
     for (budget, end) in [
-        (Budget { configurations: 1_000, ..Budget::default() }, Ended::Configurations(1_000)),
-        (Budget { bytes: 100_000, ..Budget::default() }, Ended::Bytes(100_000)),
+        (
+            Budget { configurations: 1_000, ..Budget::default() },
+            SearchCutoff::Configurations(1_000),
+        ),
+        (Budget { bytes: 100_000, ..Budget::default() }, SearchCutoff::Bytes(100_000)),
     ] {
         let options = Options { budget, ..Options::default() };
         let once = check_model(&history, ModelChoice::CasRegister, &options);
-        let Answer::Unknown(undecided) = &once[0].answer else { panic!("{once:?}") };
+        let ModelVerdict::Unknown(undecided) = &once[0].answer else { panic!("{once:?}") };
         assert_eq!(undecided.end, Some(end));
         assert_eq!(undecided.concurrency, 49);
         assert_eq!(once, check_model(&history, ModelChoice::CasRegister, &options));
@@ -227,19 +250,19 @@ fn a_budget_ends_the_search_at_the_same_configuration_every_time() {
 }
 
 #[test]
-fn a_stop_ends_the_search_and_says_so() {
-    let history = history(r#""key":"k","#, &hard());
+fn a_stop_request_ends_the_search_and_is_given_as_the_reason() {
+    let history = history_from_rows(r#""key":"k","#, &hard_search_rows());
     let options = Options { stop: Some(&|| true), ..Options::default() };
     let results = check_model(&history, ModelChoice::CasRegister, &options);
-    let Answer::Unknown(undecided) = &results[0].answer else { panic!("{results:?}") };
+    let ModelVerdict::Unknown(undecided) = &results[0].answer else { panic!("{results:?}") };
     assert_eq!(
         (undecided.reason.as_str(), undecided.end),
-        ("the check was stopped", Some(Ended::Stopped))
+        ("the check was stopped", Some(SearchCutoff::Stopped))
     );
 }
 
 /// Returns the verdicts of all objects and the first reason for an unknown verdict.
-fn judged(model: ModelChoice, lines: &str) -> (Vec<Verdict>, String) {
+fn verdicts_and_reason(model: ModelChoice, lines: &str) -> (Vec<Verdict>, String) {
     let history = History::read(lines.as_bytes()).unwrap();
     let objects = check_objects(&history, model, &Options::default());
     let reason = objects.iter().find_map(|object| object.reason(&history)).unwrap_or_default();
@@ -247,7 +270,7 @@ fn judged(model: ModelChoice, lines: &str) -> (Vec<Verdict>, String) {
 }
 
 #[test]
-fn what_nobody_knows_may_have_changed_all_of_its_object() {
+fn an_unsupported_operation_may_have_changed_its_whole_object() {
     // `clear` may explain why 5 is gone. Without it, each element would be checked separately.
     let lines = r#"{"time":0,"type":"invoke","process":0,"f":"add","key":"s","value":5}
 {"time":1,"type":"ok","process":0,"f":"add","key":"s","value":5}
@@ -257,7 +280,7 @@ fn what_nobody_knows_may_have_changed_all_of_its_object() {
 {"time":5,"type":"ok","process":0,"f":"contains","key":"s","value":false}
 {"time":6,"type":"invoke","process":0,"f":"add","key":"t","value":5}
 {"time":7,"type":"ok","process":0,"f":"add","key":"t","value":5}"#;
-    let (verdicts, reason) = judged(ModelChoice::Set, lines);
+    let (verdicts, reason) = verdicts_and_reason(ModelChoice::Set, lines);
     assert_eq!(verdicts, [Verdict::Unknown, Verdict::Valid]);
     assert_eq!(
         reason,
@@ -266,39 +289,39 @@ fn what_nobody_knows_may_have_changed_all_of_its_object() {
 }
 
 #[test]
-fn what_nobody_knows_and_names_no_key_may_have_changed_anything() {
+fn an_unsupported_operation_without_a_key_may_have_changed_anything() {
     let lines = r#"{"time":2,"type":"invoke","process":0,"f":"txn","value":[["incr","x",1]]}
 {"time":3,"type":"ok","process":0,"f":"txn","value":[["incr","x",1]]}
 {"time":4,"type":"invoke","process":0,"f":"read","key":"x","value":null}
 {"time":5,"type":"ok","process":0,"f":"read","key":"x","value":[1]}"#;
-    let (verdicts, reason) = judged(ModelChoice::Kv, lines);
+    let (verdicts, reason) = verdicts_and_reason(ModelChoice::Kv, lines);
     assert_eq!(
         (verdicts, reason.contains("`txn` on line 1")),
         (vec![Verdict::Unknown], true),
         "{reason}"
     );
     for model in [ModelChoice::Register, ModelChoice::CasRegister] {
-        let (verdicts, reason) = judged(model, lines);
+        let (verdicts, reason) = verdicts_and_reason(model, lines);
         assert!(verdicts.iter().all(|verdict| *verdict == Verdict::Unknown), "{verdicts:?}");
         assert!(reason.contains("`txn` on line 1"), "{reason}");
     }
 }
 
 #[test]
-fn a_plain_register_does_not_judge_a_compare_and_set() {
+fn a_plain_register_does_not_support_compare_and_set() {
     let lines = r#"{"time":2,"type":"invoke","process":0,"f":"cas","key":"x","value":[null,1]}
 {"time":3,"type":"ok","process":0,"f":"cas","key":"x","value":[null,1]}"#;
-    let (verdicts, reason) = judged(ModelChoice::Register, lines);
+    let (verdicts, reason) = verdicts_and_reason(ModelChoice::Register, lines);
     assert_eq!(verdicts, [Verdict::Unknown]);
     assert_eq!(
         reason,
         "`cas` on line 1 is not an operation of a register; use `--model cas-register`"
     );
-    assert_eq!(judged(ModelChoice::CasRegister, lines).0, [Verdict::Valid]);
+    assert_eq!(verdicts_and_reason(ModelChoice::CasRegister, lines).0, [Verdict::Valid]);
 }
 
 #[test]
-fn keys_that_no_transaction_spans_are_judged_as_registers() {
+fn keys_that_no_transaction_spans_are_checked_as_registers() {
     let lines = r#"{"time":2,"type":"invoke","process":0,"f":"txn","value":[["w","x",1],["w","y",2]]}
 {"time":3,"type":"ok","process":0,"f":"txn","value":[["w","x",1],["w","y",2]]}
 {"time":4,"type":"invoke","process":0,"f":"write","key":"z","value":7}
@@ -307,14 +330,14 @@ fn keys_that_no_transaction_spans_are_judged_as_registers() {
 {"time":7,"type":"ok","process":0,"f":"read","key":"y","value":1}"#;
     let history = History::read(lines.as_bytes()).unwrap();
     let objects = check_objects(&history, ModelChoice::Kv, &Options::default());
-    let said: Vec<_> = objects
+    let summary: Vec<_> = objects
         .iter()
         .map(|object| {
             (object.name(&history).unwrap().into_owned(), object.algorithm(), object.verdict())
         })
         .collect();
     assert_eq!(
-        said,
+        summary,
         [
             ("y, x".to_owned(), "search", Verdict::Invalid),
             ("z".to_owned(), "zones", Verdict::Valid)
@@ -323,8 +346,8 @@ fn keys_that_no_transaction_spans_are_judged_as_registers() {
 }
 
 #[test]
-fn what_is_appended_stands_behind_what_was_there() {
-    let check = |rows: &str, expected| check(ModelChoice::Kv, rows, expected);
+fn appended_text_follows_the_existing_text() {
+    let check = |rows: &str, expected| assert_verdict(ModelChoice::Kv, rows, expected);
     let rows = |seen: &str| {
         format!(
             r#"0 append "a" 1 2 "a"
@@ -374,29 +397,31 @@ fn what_is_appended_stands_behind_what_was_there() {
 
 #[test]
 fn a_number_is_no_text_to_append() {
-    let [result] = &results(ModelChoice::Kv, "0 append 7 1 2 7")[..] else { panic!("one object") };
+    let [result] = &check_rows(ModelChoice::Kv, "0 append 7 1 2 7")[..] else {
+        panic!("one object")
+    };
     assert_eq!(result.answer.verdict(), Verdict::Unknown);
 }
 
 #[test]
 fn appends_agree_with_all_orders() {
     use rand::{RngExt, SeedableRng};
-    let mut chance = rand_chacha::ChaCha8Rng::seed_from_u64(31);
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(31);
     let mut tally = [0; 2];
     for _ in 0..3_000 {
-        let count = chance.random_range(2..=5);
+        let count = rng.random_range(2..=5);
         // (is an append, text, invoked, returned)
         let operations: Vec<(bool, String, u64, u64)> = (0..count)
             .map(|number| {
-                let invoked = chance.random_range(0..12);
-                let is_append = number == 0 || chance.random_bool(0.6);
+                let invoked = rng.random_range(0..12);
+                let is_append = number == 0 || rng.random_bool(0.6);
                 let text = match is_append {
-                    true => ["a", "b"][chance.random_range(0..2)].to_owned(),
-                    false => (0..chance.random_range(1..4))
-                        .map(|_| ["a", "b"][chance.random_range(0..2)])
+                    true => ["a", "b"][rng.random_range(0..2)].to_owned(),
+                    false => (0..rng.random_range(1..4))
+                        .map(|_| ["a", "b"][rng.random_range(0..2)])
                         .collect(),
                 };
-                (is_append, text, invoked, invoked + chance.random_range(0..5))
+                (is_append, text, invoked, invoked + rng.random_range(0..5))
             })
             .collect();
         let rows: Vec<String> = (0..)
@@ -406,9 +431,9 @@ fn appends_agree_with_all_orders() {
                 false => format!("{process} read null {invoked} {returned} \"{text}\""),
             })
             .collect();
-        let expected = has_order(&operations, &mut Vec::new(), String::new());
+        let expected = has_linearization(&operations, &mut Vec::new(), String::new());
         let verdict = if expected { Verdict::Valid } else { Verdict::Invalid };
-        check(ModelChoice::Kv, &rows.join("\n"), verdict);
+        assert_verdict(ModelChoice::Kv, &rows.join("\n"), verdict);
         tally[usize::from(expected)] += 1;
     }
     assert!(tally.iter().all(|count| *count > 200), "{tally:?}");
@@ -416,7 +441,11 @@ fn appends_agree_with_all_orders() {
 
 /// Tries every order of the remaining operations that respects real time, and returns whether one
 /// explains all reads.
-fn has_order(operations: &[(bool, String, u64, u64)], done: &mut Vec<usize>, held: String) -> bool {
+fn has_linearization(
+    operations: &[(bool, String, u64, u64)],
+    done: &mut Vec<usize>,
+    current: String,
+) -> bool {
     if done.len() == operations.len() {
         return true;
     }
@@ -425,13 +454,15 @@ fn has_order(operations: &[(bool, String, u64, u64)], done: &mut Vec<usize>, hel
         let waits = |other: usize| {
             other != next && !done.contains(&other) && operations[other].3 < *invoked
         };
-        if done.contains(&next) || (0..operations.len()).any(waits) || (!is_append && held != *text)
+        if done.contains(&next)
+            || (0..operations.len()).any(waits)
+            || (!is_append && current != *text)
         {
             return false;
         }
         done.push(next);
-        let after = if *is_append { format!("{held}{text}") } else { held.clone() };
-        let found = has_order(operations, done, after);
+        let after = if *is_append { format!("{current}{text}") } else { current.clone() };
+        let found = has_linearization(operations, done, after);
         done.pop();
         found
     })
@@ -443,6 +474,9 @@ fn a_list_that_transactions_append_to_is_read_alone_too() {
 {"time":3,"type":"ok","process":0,"f":"txn","value":[["append","x",1]]}
 {"time":4,"type":"invoke","process":0,"f":"read","key":"x","value":null}
 {"time":5,"type":"ok","process":0,"f":"read","key":"x","value":[1]}"#;
-    assert_eq!(judged(ModelChoice::Kv, lines).0, [Verdict::Valid]);
-    assert_eq!(judged(ModelChoice::Kv, &lines.replace("[1]}", "[]}")).0, [Verdict::Invalid]);
+    assert_eq!(verdicts_and_reason(ModelChoice::Kv, lines).0, [Verdict::Valid]);
+    assert_eq!(
+        verdicts_and_reason(ModelChoice::Kv, &lines.replace("[1]}", "[]}")).0,
+        [Verdict::Invalid]
+    );
 }

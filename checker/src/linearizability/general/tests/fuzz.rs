@@ -7,39 +7,42 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::claims;
-use super::oracle::{Done, is_linearizable, written};
-use super::random::{Shape, atomic, disturb, initial};
+use super::oracle::{TimedOracleAction, is_linearizable, to_operation_spec};
+use super::random::{ModelHistoryParams, generate_linearizable, initial_state, perturb};
 use crate::history::History;
-use crate::history::testing::of_written;
+use crate::history::testing::history_from_specs;
 use crate::linearizability::general::{ModelChoice, Options, check_model};
 use crate::verdict::Verdict;
 
-pub(super) fn history_of(operations: &[Done]) -> History {
-    of_written(&operations.iter().map(written).collect::<Vec<_>>())
+pub(super) fn history_from_ops(operations: &[TimedOracleAction]) -> History {
+    history_from_specs(&operations.iter().map(to_operation_spec).collect::<Vec<_>>())
 }
 
 /// Compares the checker with brute force on `count` histories. Returns the number of results per
 /// algorithm and verdict.
-fn compare(model: ModelChoice, count: usize) -> BTreeMap<(&'static str, Verdict), usize> {
-    let place = ModelChoice::ALL.iter().position(|other| *other == model);
-    let mut chance = ChaCha8Rng::seed_from_u64(place.expect("a model") as u64);
-    let mut answers = BTreeMap::new();
+fn compare_with_brute_force(
+    model: ModelChoice,
+    count: usize,
+) -> BTreeMap<(&'static str, Verdict), usize> {
+    let model_index = ModelChoice::ALL.iter().position(|other| *other == model);
+    let mut rng = ChaCha8Rng::seed_from_u64(model_index.expect("a model") as u64);
+    let mut counts = BTreeMap::new();
     for number in 0..count {
-        let shape = Shape {
+        let shape = ModelHistoryParams {
             model,
-            plain: chance.random_ratio(2, 3),
-            operations: chance.random_range(2..=9),
-            duration_ns: chance.random_range(0..=9),
-            unknown: chance.random_range(0..=5),
+            is_simple: rng.random_ratio(2, 3),
+            operations: rng.random_range(2..=9),
+            duration_ns: rng.random_range(0..=9),
+            unknown_one_in: rng.random_range(0..=5),
         };
-        let mut operations = atomic(&mut chance, shape);
-        for _ in 0..chance.random_range(0..=2) {
-            disturb(&mut chance, &mut operations);
+        let mut operations = generate_linearizable(&mut rng, shape);
+        for _ in 0..rng.random_range(0..=2) {
+            perturb(&mut rng, &mut operations);
         }
-        let history = history_of(&operations);
+        let history = history_from_ops(&operations);
         let results = check_model(&history, model, &Options::default());
         let verdict = Verdict::merge(results.iter().map(|result| result.answer.verdict()));
-        let expected = if is_linearizable(&initial(model), &operations) {
+        let expected = if is_linearizable(&initial_state(model), &operations) {
             Verdict::Valid
         } else {
             Verdict::Invalid
@@ -48,23 +51,23 @@ fn compare(model: ModelChoice, count: usize) -> BTreeMap<(&'static str, Verdict)
             verdict, expected,
             "history {number} of {model:?}: {operations:#?}\n{results:#?}"
         );
-        claims::are_true_and_stand_alone(&history, model, &results);
+        claims::assert_claims_and_witnesses(&history, model, &results);
         for result in &results {
-            *answers.entry((result.algorithm, result.answer.verdict())).or_insert(0) += 1;
+            *counts.entry((result.algorithm, result.answer.verdict())).or_insert(0) += 1;
         }
     }
-    answers
+    counts
 }
 
 /// Runs the comparison and asserts that each `(algorithm, verdict)` pair in `required` decided at
 /// least 1 % of the histories.
 #[track_caller]
-fn check(model: ModelChoice, count: usize, at_least: &[(&'static str, Verdict)]) {
+fn assert_agrees(model: ModelChoice, count: usize, required: &[(&'static str, Verdict)]) {
     let count = rounds(count);
-    let answers = compare(model, count);
-    for key in at_least {
-        let found = answers.get(key).copied().unwrap_or_default();
-        assert!(found >= count / 100, "{key:?} {found} times: {answers:?}");
+    let counts = compare_with_brute_force(model, count);
+    for key in required {
+        let found = counts.get(key).copied().unwrap_or_default();
+        assert!(found >= count / 100, "{key:?} {found} times: {counts:?}");
     }
 }
 
@@ -72,37 +75,41 @@ const SEARCH: [(&str, Verdict); 2] = [("search", Verdict::Valid), ("search", Ver
 
 #[test]
 fn registers_agree_with_brute_force() {
-    check(ModelChoice::Register, 25_000, &SEARCH);
+    assert_agrees(ModelChoice::Register, 25_000, &SEARCH);
 }
 
 #[test]
 fn cas_registers_agree_with_brute_force() {
-    check(ModelChoice::CasRegister, 30_000, &SEARCH);
+    assert_agrees(ModelChoice::CasRegister, 30_000, &SEARCH);
 }
 
 #[test]
 fn key_values_with_transactions_agree_with_brute_force() {
-    check(ModelChoice::Kv, 25_000, &SEARCH);
+    assert_agrees(ModelChoice::Kv, 25_000, &SEARCH);
 }
 
 #[test]
 fn counters_agree_with_brute_force() {
-    check(ModelChoice::Counter, 30_000, &[SEARCH[0], SEARCH[1], ("bounds", Verdict::Invalid)]);
+    assert_agrees(
+        ModelChoice::Counter,
+        30_000,
+        &[SEARCH[0], SEARCH[1], ("bounds", Verdict::Invalid)],
+    );
 }
 
 #[test]
 fn sets_agree_with_brute_force() {
     let chain = [("chain", Verdict::Valid), ("chain", Verdict::Invalid)];
-    check(ModelChoice::Set, 35_000, &[SEARCH[0], SEARCH[1], chain[0], chain[1]]);
+    assert_agrees(ModelChoice::Set, 35_000, &[SEARCH[0], SEARCH[1], chain[0], chain[1]]);
 }
 
 #[test]
 fn queues_agree_with_brute_force() {
     let aspects = [("aspects", Verdict::Valid), ("aspects", Verdict::Invalid)];
-    check(ModelChoice::Queue, 40_000, &[SEARCH[0], SEARCH[1], aspects[0], aspects[1]]);
+    assert_agrees(ModelChoice::Queue, 40_000, &[SEARCH[0], SEARCH[1], aspects[0], aspects[1]]);
 }
 
 #[test]
 fn mutexes_agree_with_brute_force() {
-    check(ModelChoice::Mutex, 25_000, &SEARCH);
+    assert_agrees(ModelChoice::Mutex, 25_000, &SEARCH);
 }

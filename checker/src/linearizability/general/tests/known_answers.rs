@@ -7,7 +7,7 @@ use crate::verdict::Verdict;
 /// Asserts the verdict for sequential operations `(f, argument, result)`, each by its own process.
 /// The result `?` means an unknown outcome, and `fail` a definite failure.
 #[track_caller]
-fn check(model: ModelChoice, rows: &[(&str, &str, &str)], expected: Verdict) {
+fn assert_verdict(model: ModelChoice, rows: &[(&str, &str, &str)], expected: Verdict) {
     let mut lines = Vec::new();
     for (process, (f, argument, seen)) in rows.iter().enumerate() {
         let time = 2 * process;
@@ -35,7 +35,8 @@ fn check(model: ModelChoice, rows: &[(&str, &str, &str)], expected: Verdict) {
 
 #[test]
 fn sets() {
-    let set = |rows: &[(&str, &str, &str)], expected| check(ModelChoice::Set, rows, expected);
+    let set =
+        |rows: &[(&str, &str, &str)], expected| assert_verdict(ModelChoice::Set, rows, expected);
     set(
         &[("add", "1", "1"), ("add", "2", "?"), ("add", "3", "fail"), ("read", "null", "[1,2]")],
         Verdict::Valid,
@@ -49,8 +50,9 @@ fn sets() {
 
 #[test]
 fn counters() {
-    let counter =
-        |rows: &[(&str, &str, &str)], expected| check(ModelChoice::Counter, rows, expected);
+    let counter = |rows: &[(&str, &str, &str)], expected| {
+        assert_verdict(ModelChoice::Counter, rows, expected)
+    };
     counter(&[("add", "5", "?"), ("read", "null", "5")], Verdict::Valid);
     counter(&[("add", "5", "5"), ("read", "null", "6")], Verdict::Invalid);
     counter(&[("add", "5", "5"), ("read", "null", "4")], Verdict::Invalid);
@@ -60,7 +62,8 @@ fn counters() {
 
 #[test]
 fn queues() {
-    let queue = |rows: &[(&str, &str, &str)], expected| check(ModelChoice::Queue, rows, expected);
+    let queue =
+        |rows: &[(&str, &str, &str)], expected| assert_verdict(ModelChoice::Queue, rows, expected);
     let both = [
         ("enqueue", "1", "1"),
         ("enqueue", "2", "?"),

@@ -4,11 +4,11 @@
 use std::collections::HashSet;
 
 use crate::history::operation::Outcome;
-use crate::history::testing::Written;
+use crate::history::testing::OperationSpec;
 
 /// An operation with its arguments and result. The value 0 stands for null or an empty queue.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Act {
+pub(super) enum OracleAction {
     Read(usize, i64),
     Write(usize, i64),
     Cas(usize, i64, i64),
@@ -29,97 +29,101 @@ pub(super) enum Act {
 
 /// An action with its closed time interval and whether its outcome is unknown.
 #[derive(Debug, Clone)]
-pub(super) struct Done {
-    pub(super) act: Act,
+pub(super) struct TimedOracleAction {
+    pub(super) action: OracleAction,
     pub(super) invoked_ns: u64,
     pub(super) returned_ns: u64,
-    pub(super) unknown: bool,
+    pub(super) is_unknown: bool,
 }
 
 /// Returns the state after `action`, or `None` if the action is impossible. The result of an
 /// operation with an unknown outcome is ignored.
-pub(super) fn after(numbers: &[i64], act: &Act, unknown: bool) -> Option<Vec<i64>> {
-    let mut next = numbers.to_vec();
-    let sees = |place: usize, value: i64| unknown || numbers[place] == value;
-    let possible = match act {
-        Act::Read(key, value) => sees(*key, *value),
-        Act::Write(key, value) => {
+pub(super) fn apply_action(
+    state: &[i64],
+    action: &OracleAction,
+    is_unknown: bool,
+) -> Option<Vec<i64>> {
+    let mut next = state.to_vec();
+    let sees = |index: usize, value: i64| is_unknown || state[index] == value;
+    let possible = match action {
+        OracleAction::Read(key, value) => sees(*key, *value),
+        OracleAction::Write(key, value) => {
             next[*key] = *value;
             true
         }
-        Act::Cas(key, expected, new) => {
+        OracleAction::Cas(key, expected, new) => {
             next[*key] = *new;
-            numbers[*key] == *expected
+            state[*key] == *expected
         }
-        Act::Mismatch(key, expected) => numbers[*key] != *expected,
-        Act::Txn(parts) => parts.iter().all(|&(reads, key, value)| {
+        OracleAction::Mismatch(key, expected) => state[*key] != *expected,
+        OracleAction::Txn(parts) => parts.iter().all(|&(reads, key, value)| {
             if !reads {
                 next[key] = value;
             }
-            !reads || unknown || next[key] == value
+            !reads || is_unknown || next[key] == value
         }),
-        Act::Increase(amount) => {
+        OracleAction::Increase(amount) => {
             next[0] += amount;
             true
         }
-        Act::Sum(seen) => sees(0, *seen),
-        Act::Add(value) => {
-            if !numbers.contains(value) {
+        OracleAction::Sum(seen) => sees(0, *seen),
+        OracleAction::Add(value) => {
+            if !state.contains(value) {
                 next.push(*value);
                 next.sort();
             }
             true
         }
-        Act::Remove(value) => {
+        OracleAction::Remove(value) => {
             next.retain(|other| other != value);
             true
         }
-        Act::Contains(value, there) => unknown || numbers.contains(value) == *there,
-        Act::Elements(seen) => unknown || numbers == seen,
-        Act::Enqueue(value) => {
+        OracleAction::Contains(value, there) => is_unknown || state.contains(value) == *there,
+        OracleAction::Elements(seen) => is_unknown || state == seen,
+        OracleAction::Enqueue(value) => {
             next.push(*value);
             true
         }
-        Act::Dequeue(seen) => {
-            let first = numbers.first().copied().unwrap_or_default();
-            next.drain(..numbers.len().min(1));
-            unknown || first == *seen
+        OracleAction::Dequeue(seen) => {
+            let first = state.first().copied().unwrap_or_default();
+            next.drain(..state.len().min(1));
+            is_unknown || first == *seen
         }
-        Act::Acquire => {
+        OracleAction::Acquire => {
             next[0] = 1;
-            numbers[0] == 0
+            state[0] == 0
         }
-        Act::Release => {
+        OracleAction::Release => {
             next[0] = 0;
-            numbers[0] == 1
+            state[0] == 1
         }
     };
     possible.then_some(next)
 }
 
 /// Returns whether the operations, at most 32, are linearizable from `initial`.
-pub(super) fn is_linearizable(initial: &[i64], operations: &[Done]) -> bool {
+pub(super) fn is_linearizable(initial: &[i64], operations: &[TimedOracleAction]) -> bool {
     let mut tried: HashSet<(u32, Vec<i64>)> = HashSet::new();
-    let mut open = vec![(0_u32, initial.to_vec())];
-    while let Some((done, numbers)) = open.pop() {
-        let left: Vec<usize> =
-            (0..operations.len()).filter(|place| done >> place & 1 == 0).collect();
-        if left.iter().all(|&place| operations[place].unknown) {
+    let mut stack = vec![(0_u32, initial.to_vec())];
+    while let Some((done, state)) = stack.pop() {
+        let remaining: Vec<usize> =
+            (0..operations.len()).filter(|index| done >> index & 1 == 0).collect();
+        if remaining.iter().all(|&index| operations[index].is_unknown) {
             return true;
         }
-        if !tried.insert((done, numbers.clone())) {
+        if !tried.insert((done, state.clone())) {
             continue;
         }
-        for &place in &left {
-            let blocked = left.iter().any(|&other| {
+        for &index in &remaining {
+            let blocked = remaining.iter().any(|&other| {
                 let other = &operations[other];
-                !other.unknown && other.returned_ns < operations[place].invoked_ns
+                !other.is_unknown && other.returned_ns < operations[index].invoked_ns
             });
             if !blocked
                 && let Some(next) =
-                    after(&numbers, &operations[place].act, operations[place].unknown)
+                    apply_action(&state, &operations[index].action, operations[index].is_unknown)
             {
-                open.push((done | 1 << place, next));
+                stack.push((done | 1 << index, next));
             }
         }
     }
@@ -129,34 +133,34 @@ pub(super) fn is_linearizable(initial: &[i64], operations: &[Done]) -> bool {
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
 /// Converts an oracle operation to its form in a history.
-pub(super) fn written(operation: &Done) -> Written {
+pub(super) fn to_operation_spec(operation: &TimedOracleAction) -> OperationSpec {
     let json = |value: i64| if value == 0 { "null".to_owned() } else { value.to_string() };
     let list = |values: &[i64]| {
         format!("[{}]", values.iter().map(|value| value.to_string()).collect::<Vec<_>>().join(","))
     };
     let null = || "null".to_owned();
     let mut key = Some("k");
-    let mut outcome = if operation.unknown { Outcome::Unknown } else { Outcome::Ok };
-    let (f, argument, seen) = match &operation.act {
-        Act::Read(of, value) => {
-            key = Some(KEYS[*of]);
+    let mut outcome = if operation.is_unknown { Outcome::Unknown } else { Outcome::Ok };
+    let (f, argument, seen) = match &operation.action {
+        OracleAction::Read(key_index, value) => {
+            key = Some(KEYS[*key_index]);
             ("read", null(), json(*value))
         }
-        Act::Write(of, value) => {
-            key = Some(KEYS[*of]);
+        OracleAction::Write(key_index, value) => {
+            key = Some(KEYS[*key_index]);
             ("write", json(*value), json(*value))
         }
-        Act::Cas(of, expected, new) => {
-            key = Some(KEYS[*of]);
+        OracleAction::Cas(key_index, expected, new) => {
+            key = Some(KEYS[*key_index]);
             let pair = format!("[{},{}]", json(*expected), json(*new));
             ("cas", pair.clone(), pair)
         }
-        Act::Mismatch(of, expected) => {
-            key = Some(KEYS[*of]);
+        OracleAction::Mismatch(key_index, expected) => {
+            key = Some(KEYS[*key_index]);
             outcome = Outcome::Fail;
             ("cas", format!("[{},77]", json(*expected)), String::new())
         }
-        Act::Txn(parts) => {
+        OracleAction::Txn(parts) => {
             key = None;
             let part = |seen: bool| {
                 let one = |&(reads, key, value): &(bool, usize, i64)| {
@@ -167,22 +171,22 @@ pub(super) fn written(operation: &Done) -> Written {
             };
             ("txn", part(false), part(true))
         }
-        Act::Increase(amount) => ("add", amount.to_string(), amount.to_string()),
-        Act::Sum(seen) => ("read", null(), seen.to_string()),
-        Act::Add(value) => ("add", value.to_string(), value.to_string()),
-        Act::Remove(value) => ("remove", value.to_string(), value.to_string()),
-        Act::Contains(value, there) => ("contains", value.to_string(), there.to_string()),
-        Act::Elements(seen) => ("read", null(), list(seen)),
-        Act::Enqueue(value) => ("enqueue", value.to_string(), value.to_string()),
-        Act::Dequeue(value) => ("dequeue", null(), json(*value)),
-        Act::Acquire => ("acquire", null(), null()),
-        Act::Release => ("release", null(), null()),
+        OracleAction::Increase(amount) => ("add", amount.to_string(), amount.to_string()),
+        OracleAction::Sum(seen) => ("read", null(), seen.to_string()),
+        OracleAction::Add(value) => ("add", value.to_string(), value.to_string()),
+        OracleAction::Remove(value) => ("remove", value.to_string(), value.to_string()),
+        OracleAction::Contains(value, there) => ("contains", value.to_string(), there.to_string()),
+        OracleAction::Elements(seen) => ("read", null(), list(seen)),
+        OracleAction::Enqueue(value) => ("enqueue", value.to_string(), value.to_string()),
+        OracleAction::Dequeue(value) => ("dequeue", null(), json(*value)),
+        OracleAction::Acquire => ("acquire", null(), null()),
+        OracleAction::Release => ("release", null(), null()),
     };
-    Written {
+    OperationSpec {
         f,
         key,
         argument,
-        seen: (outcome == Outcome::Ok).then_some(seen),
+        observed: (outcome == Outcome::Ok).then_some(seen),
         invoked_ns: operation.invoked_ns,
         returned_ns: operation.returned_ns,
         outcome,

@@ -6,38 +6,40 @@ use std::collections::HashSet;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::fuzz::history_of;
-use super::oracle::{Done, after, is_linearizable};
-use super::random::{Shape, atomic, disturb, initial, ordered};
+use super::fuzz::history_from_ops;
+use super::oracle::{TimedOracleAction, apply_action, is_linearizable};
+use super::random::{
+    ModelHistoryParams, generate_linearizable, initial_state, linearizability_models, perturb,
+};
 use crate::history::History;
 use crate::history::testing::rounds;
 use crate::linearizability::general::ModelChoice;
-use crate::linearizability::{ObjectProof, Options, Proved, check_objects, replay};
+use crate::linearizability::{ObjectProof, Options, ProofConclusion, check_objects, replay};
 use crate::verdict::Verdict;
 
-struct Case {
+struct ReplayCase {
     model: ModelChoice,
     history: History,
     /// The operations, indexed as in `history`.
-    operations: Vec<Done>,
+    operations: Vec<TimedOracleAction>,
     proofs: Vec<ObjectProof>,
 }
 
-impl Case {
-    fn of(model: ModelChoice, mut operations: Vec<Done>) -> Case {
+impl ReplayCase {
+    fn new(model: ModelChoice, mut operations: Vec<TimedOracleAction>) -> ReplayCase {
         operations.sort_by_key(|operation| operation.invoked_ns);
-        let history = history_of(&operations);
+        let history = history_from_ops(&operations);
         let options = Options::default();
-        let proofs = ObjectProof::of_all(
+        let proofs = ObjectProof::from_results(
             &history,
             model,
             &check_objects(&history, model, &options),
             &options,
         );
-        Case { model, history, operations, proofs }
+        ReplayCase { model, history, operations, proofs }
     }
 
-    fn replay(&self, proofs: &[ObjectProof]) -> Result<Proved, String> {
+    fn replay(&self, proofs: &[ObjectProof]) -> Result<ProofConclusion, String> {
         // Proofs must survive a round trip through JSON.
         let text = serde_json::to_string(proofs).unwrap();
         let read: Vec<ObjectProof> = serde_json::from_str(&text).unwrap();
@@ -46,32 +48,32 @@ impl Case {
     }
 
     /// Returns whether `order` respects real time and is legal according to the oracle.
-    fn is_order(&self, order: &[usize]) -> bool {
-        let mut numbers = initial(self.model);
-        let in_time = (1..order.len()).all(|place| {
-            let then = &self.operations[order[place]];
+    fn is_linearization(&self, order: &[usize]) -> bool {
+        let mut state = initial_state(self.model);
+        let in_time = (1..order.len()).all(|index| {
+            let then = &self.operations[order[index]];
             let late = |&before: &usize| self.operations[before].invoked_ns > then.returned_ns;
-            then.unknown || !order[..place].iter().any(late)
+            then.is_unknown || !order[..index].iter().any(late)
         });
         in_time
-            && order.iter().all(|&place| {
-                let operation = &self.operations[place];
-                let next = after(&numbers, &operation.act, operation.unknown);
+            && order.iter().all(|&index| {
+                let operation = &self.operations[index];
+                let next = apply_action(&state, &operation.action, operation.is_unknown);
                 next.is_some_and(|next| {
-                    numbers = next;
+                    state = next;
                     true
                 })
             })
     }
 }
 
-fn shape(chance: &mut ChaCha8Rng, model: ModelChoice) -> Shape {
-    Shape {
+fn random_params(rng: &mut ChaCha8Rng, model: ModelChoice) -> ModelHistoryParams {
+    ModelHistoryParams {
         model,
-        plain: chance.random_ratio(2, 3),
-        operations: chance.random_range(2..=9),
-        duration_ns: chance.random_range(0..=9),
-        unknown: chance.random_range(0..=5),
+        is_simple: rng.random_ratio(2, 3),
+        operations: rng.random_range(2..=9),
+        duration_ns: rng.random_range(0..=9),
+        unknown_one_in: rng.random_range(0..=5),
     }
 }
 
@@ -85,17 +87,17 @@ fn with_order(proof: &ObjectProof, order: Vec<usize>) -> ObjectProof {
 }
 
 #[test]
-fn what_the_checks_find_replays_and_says_the_same() {
-    let mut chance = ChaCha8Rng::seed_from_u64(31);
-    for model in ordered() {
+fn every_proof_replays_with_the_same_verdict() {
+    let mut rng = ChaCha8Rng::seed_from_u64(31);
+    for model in linearizability_models() {
         let mut seen = HashSet::new();
         for _ in 0..rounds(2_000) {
-            let shape = shape(&mut chance, model);
-            let mut operations = atomic(&mut chance, shape);
-            for _ in 0..chance.random_range(0..=2) {
-                disturb(&mut chance, &mut operations);
+            let params = random_params(&mut rng, model);
+            let mut operations = generate_linearizable(&mut rng, params);
+            for _ in 0..rng.random_range(0..=2) {
+                perturb(&mut rng, &mut operations);
             }
-            let case = Case::of(model, operations);
+            let case = ReplayCase::new(model, operations);
             let proved = case
                 .replay(&case.proofs)
                 .unwrap_or_else(|why| panic!("{why}: {:#?}\n{:#?}", case.operations, case.proofs));
@@ -103,9 +105,14 @@ fn what_the_checks_find_replays_and_says_the_same() {
             if case.proofs.iter().any(|proof| proof.verdict() == Verdict::Unknown) {
                 continue;
             }
-            let valid = is_linearizable(&initial(model), &case.operations);
-            assert_eq!(matches!(proved, Proved::Valid), valid, "{proved:?} {:#?}", case.proofs);
-            assert_eq!(matches!(proved, Proved::Invalid(_)), !valid, "{proved:?}");
+            let valid = is_linearizable(&initial_state(model), &case.operations);
+            assert_eq!(
+                matches!(proved, ProofConclusion::Valid),
+                valid,
+                "{proved:?} {:#?}",
+                case.proofs
+            );
+            assert_eq!(matches!(proved, ProofConclusion::Invalid(_)), !valid, "{proved:?}");
             seen.insert(valid);
         }
         assert_eq!(seen.len(), 2, "{model:?} has valid and invalid histories");
@@ -113,14 +120,14 @@ fn what_the_checks_find_replays_and_says_the_same() {
 }
 
 #[test]
-fn an_order_with_two_operations_swapped_is_believed_only_if_it_is_one() {
-    let mut chance = ChaCha8Rng::seed_from_u64(32);
-    let (mut believed, mut rejected) = (0, 0);
-    let models = ordered();
+fn an_order_with_two_operations_swapped_is_accepted_only_if_still_valid() {
+    let mut rng = ChaCha8Rng::seed_from_u64(32);
+    let (mut accepted, mut rejected) = (0, 0);
+    let models = linearizability_models();
     for round in 0..rounds(6_000) {
         let model = models[round % models.len()];
-        let shape = shape(&mut chance, model);
-        let case = Case::of(model, atomic(&mut chance, shape));
+        let params = random_params(&mut rng, model);
+        let case = ReplayCase::new(model, generate_linearizable(&mut rng, params));
         for (number, proof) in
             case.proofs.iter().enumerate().filter(|(_, proof)| proof.verdict() == Verdict::Valid)
         {
@@ -129,7 +136,7 @@ fn an_order_with_two_operations_swapped_is_believed_only_if_it_is_one() {
                 for other in one + 1..order.len() {
                     let mut swapped = order.to_vec();
                     swapped.swap(one, other);
-                    let is_order = case.is_order(&swapped);
+                    let is_order = case.is_linearization(&swapped);
                     let mut proofs = case.proofs.clone();
                     proofs[number] = with_order(proof, swapped.clone());
                     assert_eq!(
@@ -138,40 +145,39 @@ fn an_order_with_two_operations_swapped_is_believed_only_if_it_is_one() {
                         "{swapped:?} of {model:?} {:#?}\n{order:?}",
                         case.operations
                     );
-                    if is_order { believed += 1 } else { rejected += 1 }
+                    if is_order { accepted += 1 } else { rejected += 1 }
                 }
             }
         }
     }
     assert!(
-        believed > rounds(1_000) && rejected > rounds(1_000),
-        "{believed} believed, {rejected} rejected"
+        accepted > rounds(1_000) && rejected > rounds(1_000),
+        "{accepted} believed, {rejected} rejected"
     );
 }
 
 #[test]
-fn an_order_that_drops_doubles_or_invents_an_operation_is_never_believed() {
-    let mut chance = ChaCha8Rng::seed_from_u64(33);
+fn an_order_that_drops_doubles_or_invents_an_operation_is_never_accepted() {
+    let mut rng = ChaCha8Rng::seed_from_u64(33);
     let mut tampered = 0;
-    let models = ordered();
+    let models = linearizability_models();
     for round in 0..rounds(4_000) {
         let model = models[round % models.len()];
-        let shape = Shape { unknown: 0, ..shape(&mut chance, model) };
-        let case = Case::of(model, atomic(&mut chance, shape));
+        let params = ModelHistoryParams { unknown_one_in: 0, ..random_params(&mut rng, model) };
+        let case = ReplayCase::new(model, generate_linearizable(&mut rng, params));
         for (number, proof) in
             case.proofs.iter().enumerate().filter(|(_, proof)| proof.verdict() == Verdict::Valid)
         {
             let order = proof.order().unwrap();
-            let Some(place) = (!order.is_empty()).then(|| chance.random_range(0..order.len()))
-            else {
+            let Some(index) = (!order.is_empty()).then(|| rng.random_range(0..order.len())) else {
                 continue;
             };
             let mut dropped = order.to_vec();
-            dropped.remove(place);
+            dropped.remove(index);
             let mut doubled = order.to_vec();
-            doubled.insert(chance.random_range(0..=order.len()), order[place]);
+            doubled.insert(rng.random_range(0..=order.len()), order[index]);
             let mut invented = order.to_vec();
-            invented[place] = case.operations.len() + chance.random_range(0..3);
+            invented[index] = case.operations.len() + rng.random_range(0..3);
             for (order, nothing_left) in
                 [(dropped, order.len() == 1), (doubled, false), (invented, false)]
             {
@@ -180,7 +186,7 @@ fn an_order_that_drops_doubles_or_invents_an_operation_is_never_believed() {
                 match case.replay(&proofs) {
                     // The proof no longer contains any operation of the object, so the object is
                     // not covered.
-                    Ok(Proved::Open(_)) => assert!(
+                    Ok(ProofConclusion::Open(_)) => assert!(
                         nothing_left
                             || proofs.iter().any(|proof| proof.verdict() == Verdict::Unknown)
                     ),
@@ -192,7 +198,7 @@ fn an_order_that_drops_doubles_or_invents_an_operation_is_never_believed() {
             proofs.remove(number);
             let proved = case.replay(&proofs);
             assert!(
-                matches!(proved, Ok(Proved::Open(_))),
+                matches!(proved, Ok(ProofConclusion::Open(_))),
                 "an object without a proof is open: {proved:?}"
             );
         }
@@ -201,25 +207,25 @@ fn an_order_that_drops_doubles_or_invents_an_operation_is_never_believed() {
 }
 
 #[test]
-fn what_refutes_one_history_is_not_believed_of_one_that_is_linearizable() {
-    let mut chance = ChaCha8Rng::seed_from_u64(34);
+fn a_refutation_of_one_history_is_rejected_for_a_linearizable_one() {
+    let mut rng = ChaCha8Rng::seed_from_u64(34);
     let (mut rejected, mut claims) = (0, HashSet::new());
-    let models = ordered();
+    let models = linearizability_models();
     for round in 0..rounds(30_000) {
         let model = models[round % models.len()];
-        let shape = shape(&mut chance, model);
-        let good = atomic(&mut chance, shape);
-        if !is_linearizable(&initial(model), &good) {
+        let params = random_params(&mut rng, model);
+        let good = generate_linearizable(&mut rng, params);
+        if !is_linearizable(&initial_state(model), &good) {
             continue;
         }
         let mut operations = good.clone();
-        disturb(&mut chance, &mut operations);
-        let refuted = Case::of(model, operations);
-        let valid = Case::of(model, good);
+        perturb(&mut rng, &mut operations);
+        let refuted = ReplayCase::new(model, operations);
+        let valid = ReplayCase::new(model, good);
         for proof in refuted.proofs.iter().filter(|proof| proof.verdict() == Verdict::Invalid) {
             let replayed = valid.replay(std::slice::from_ref(proof));
             assert!(
-                !matches!(replayed, Ok(Proved::Invalid(_))),
+                !matches!(replayed, Ok(ProofConclusion::Invalid(_))),
                 "{proof:#?} of {:#?}",
                 valid.operations
             );

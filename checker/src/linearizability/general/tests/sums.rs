@@ -4,42 +4,48 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::fuzz::history_of;
-use super::oracle::{Act, Done, is_linearizable};
-use super::random::disturb;
+use super::fuzz::history_from_ops;
+use super::oracle::{OracleAction, TimedOracleAction, is_linearizable};
+use super::random::perturb;
 use crate::history::testing::rounds;
-use crate::linearizability::budget::{Budget, Meter};
-use crate::linearizability::general::fast::Fast;
-use crate::linearizability::general::problem::Problem;
+use crate::linearizability::budget::{Budget, BudgetMeter};
+use crate::linearizability::general::fast::FastResult;
+use crate::linearizability::general::problem::SearchProblem;
 use crate::linearizability::general::{ModelChoice, Options, check_model, parts, sums};
-use crate::model::Counter;
+use crate::model::CounterModel;
 use crate::verdict::Verdict;
 
 /// Generates a counter history that is linearizable by construction. On average, one operation
 /// starts per nanosecond.
-fn grown(
-    chance: &mut ChaCha8Rng,
+fn generate_counter_history(
+    rng: &mut ChaCha8Rng,
     operations: usize,
     duration_ns: u64,
     amount_max: i64,
     unknown: bool,
-) -> Vec<Done> {
+) -> Vec<TimedOracleAction> {
     let mut moments: Vec<(u64, usize)> = Vec::new();
-    let mut done: Vec<Done> = Vec::new();
-    for place in 0..operations {
-        let invoked_ns = chance.random_range(0..=operations as u64);
-        let returned_ns = invoked_ns + chance.random_range(0..=duration_ns);
-        let unknown = unknown && chance.random_ratio(1, 20);
-        moments.push((chance.random_range(invoked_ns..=returned_ns), place));
-        done.push(Done { act: Act::Acquire, invoked_ns, returned_ns, unknown });
+    let mut done: Vec<TimedOracleAction> = Vec::new();
+    for index in 0..operations {
+        let invoked_ns = rng.random_range(0..=operations as u64);
+        let returned_ns = invoked_ns + rng.random_range(0..=duration_ns);
+        let unknown = unknown && rng.random_ratio(1, 20);
+        moments.push((rng.random_range(invoked_ns..=returned_ns), index));
+        done.push(TimedOracleAction {
+            action: OracleAction::Acquire,
+            invoked_ns,
+            returned_ns,
+            is_unknown: unknown,
+        });
     }
     moments.sort_unstable();
     let mut total = 0;
-    for (_, place) in moments {
-        let amount = chance.random_range(0..=amount_max);
-        let reads = chance.random_ratio(1, 2);
-        done[place].act = if reads { Act::Sum(total) } else { Act::Increase(amount) };
-        if !reads && (!done[place].unknown || chance.random_ratio(1, 2)) {
+    for (_, index) in moments {
+        let amount = rng.random_range(0..=amount_max);
+        let reads = rng.random_ratio(1, 2);
+        done[index].action =
+            if reads { OracleAction::Sum(total) } else { OracleAction::Increase(amount) };
+        if !reads && (!done[index].is_unknown || rng.random_ratio(1, 2)) {
             total += amount;
         }
     }
@@ -47,37 +53,43 @@ fn grown(
 }
 
 /// Runs the counter fast path. Returns whether the history is linearizable, or `None` if undecided.
-fn decided(operations: &[Done]) -> Option<bool> {
-    let history = history_of(operations);
-    let parts = parts::split(&history, &Counter);
+fn decide_by_sums(operations: &[TimedOracleAction]) -> Option<bool> {
+    let history = history_from_ops(operations);
+    let parts = parts::split(&history, &CounterModel);
     let items = parts.first().map_or(&[][..], |part| &part.items);
-    match sums::decide(&Problem::of(items), &Meter::of(Budget::default(), None)) {
-        Fast::Order(_) => Some(true),
-        Fast::Refuted { .. } => Some(false),
-        Fast::Open => None,
+    match sums::check_sums(&SearchProblem::new(items), &BudgetMeter::new(Budget::default(), None)) {
+        FastResult::Order(_) => Some(true),
+        FastResult::Refuted { .. } => Some(false),
+        FastResult::Unknown => None,
     }
 }
 
-fn verdict(operations: &[Done]) -> Verdict {
-    let results = check_model(&history_of(operations), ModelChoice::Counter, &Options::default());
+fn counter_verdict(operations: &[TimedOracleAction]) -> Verdict {
+    let results =
+        check_model(&history_from_ops(operations), ModelChoice::Counter, &Options::default());
     Verdict::merge(results.iter().map(|result| result.answer.verdict()))
 }
 
 #[test]
 fn small_counters_agree_with_brute_force() {
-    let mut chance = ChaCha8Rng::seed_from_u64(30);
+    let mut rng = ChaCha8Rng::seed_from_u64(30);
     let mut found = [0, 0];
     let count = rounds(5_000);
     for number in 0..count {
-        let (length, duration_ns) = (chance.random_range(2..=10), chance.random_range(0..=10));
-        let amount_max = chance.random_range(1..=6);
-        let mut operations = grown(&mut chance, length, duration_ns, amount_max, true);
-        for _ in 0..chance.random_range(0..=2) {
-            disturb(&mut chance, &mut operations);
+        let (length, duration_ns) = (rng.random_range(2..=10), rng.random_range(0..=10));
+        let amount_max = rng.random_range(1..=6);
+        let mut operations =
+            generate_counter_history(&mut rng, length, duration_ns, amount_max, true);
+        for _ in 0..rng.random_range(0..=2) {
+            perturb(&mut rng, &mut operations);
         }
         let expected = is_linearizable(&[0; 3], &operations);
-        assert_eq!(decided(&operations), Some(expected), "history {number}: {operations:#?}");
-        let verdict = verdict(&operations);
+        assert_eq!(
+            decide_by_sums(&operations),
+            Some(expected),
+            "history {number}: {operations:#?}"
+        );
+        let verdict = counter_verdict(&operations);
         let expected_verdict = if expected { Verdict::Valid } else { Verdict::Invalid };
         assert_eq!(verdict, expected_verdict, "history {number}: {operations:#?}");
         found[usize::from(expected)] += 1;
@@ -87,11 +99,12 @@ fn small_counters_agree_with_brute_force() {
 
 #[test]
 fn many_clients_may_add_amounts_of_many_sizes() {
-    let mut chance = ChaCha8Rng::seed_from_u64(31);
+    let mut rng = ChaCha8Rng::seed_from_u64(31);
     for amount_max in [9, 1_000_000] {
         for duration_ns in [10, 50] {
-            let operations = grown(&mut chance, 500, duration_ns, amount_max, false);
-            assert_eq!(verdict(&operations), Verdict::Valid, "{duration_ns} {amount_max}");
+            let operations =
+                generate_counter_history(&mut rng, 500, duration_ns, amount_max, false);
+            assert_eq!(counter_verdict(&operations), Verdict::Valid, "{duration_ns} {amount_max}");
         }
     }
 }
@@ -99,51 +112,53 @@ fn many_clients_may_add_amounts_of_many_sizes() {
 #[test]
 #[ignore = "a very large input"]
 fn rare_reads_of_a_counter_decide_in_spite_of_many_unknown_outcomes() {
-    let mut chance = ChaCha8Rng::seed_from_u64(33);
+    let mut rng = ChaCha8Rng::seed_from_u64(33);
     for amount_max in [1, 9] {
-        let mut operations = grown(&mut chance, 4_000, 8, amount_max, true);
+        let mut operations = generate_counter_history(&mut rng, 4_000, 8, amount_max, true);
         let mut count = 0;
         operations.retain(|operation| {
-            count += usize::from(matches!(operation.act, Act::Sum(_)));
-            !matches!(operation.act, Act::Sum(_)) || count % 50 == 0
+            count += usize::from(matches!(operation.action, OracleAction::Sum(_)));
+            !matches!(operation.action, OracleAction::Sum(_)) || count % 50 == 0
         });
-        assert_eq!(decided(&operations), Some(true), "{amount_max}");
+        assert_eq!(decide_by_sums(&operations), Some(true), "{amount_max}");
         // Add a read of one more than the sum of all additions.
-        let most = operations.iter().map(|operation| match operation.act {
-            Act::Increase(amount) => amount,
+        let most = operations.iter().map(|operation| match operation.action {
+            OracleAction::Increase(amount) => amount,
             _ => 0,
         });
         let seen = most.sum::<i64>() + 1;
         let at_ns = 100_000;
-        operations.push(Done {
-            act: Act::Sum(seen),
+        operations.push(TimedOracleAction {
+            action: OracleAction::Sum(seen),
             invoked_ns: at_ns,
             returned_ns: at_ns,
-            unknown: false,
+            is_unknown: false,
         });
-        assert_eq!(verdict(&operations), Verdict::Invalid, "{amount_max}");
+        assert_eq!(counter_verdict(&operations), Verdict::Invalid, "{amount_max}");
     }
 }
 
 #[test]
 fn a_sum_that_goes_back_is_refuted_among_many_clients() {
-    let mut chance = ChaCha8Rng::seed_from_u64(32);
+    let mut rng = ChaCha8Rng::seed_from_u64(32);
     for duration_ns in [10, 30] {
-        let mut operations = grown(&mut chance, 300, duration_ns, 9, false);
+        let mut operations = generate_counter_history(&mut rng, 300, duration_ns, 9, false);
         // Add two consecutive reads with decreasing values while many additions are pending.
-        let read = |seen, invoked_ns| Done {
-            act: Act::Sum(seen),
+        let read = |seen, invoked_ns| TimedOracleAction {
+            action: OracleAction::Sum(seen),
             invoked_ns,
             returned_ns: invoked_ns,
-            unknown: false,
+            is_unknown: false,
         };
-        let sums = operations.iter().filter(|operation| !operation.unknown);
-        let seen = sums.filter_map(|operation| match operation.act {
-            Act::Sum(seen) if operation.invoked_ns > 150 => Some((operation.invoked_ns, seen)),
+        let sums = operations.iter().filter(|operation| !operation.is_unknown);
+        let seen = sums.filter_map(|operation| match operation.action {
+            OracleAction::Sum(seen) if operation.invoked_ns > 150 => {
+                Some((operation.invoked_ns, seen))
+            }
             _ => None,
         });
         let (at_ns, seen) = seen.min().unwrap();
         operations.extend([read(seen, at_ns), read(seen - 1, at_ns + 1)]);
-        assert_eq!(verdict(&operations), Verdict::Invalid);
+        assert_eq!(counter_verdict(&operations), Verdict::Invalid);
     }
 }

@@ -18,45 +18,47 @@
 //! by [`verify::texts`](super::verify::texts), which shares no code with this module. Keys with
 //! ambiguous texts are left to the general search.
 
-mod bases;
-mod deeds;
+mod epochs;
+mod ops;
 mod order;
 mod pieces;
 mod prefixes;
 mod refute;
 
-use self::bases::Bases;
-use self::deeds::Deeds;
-use self::pieces::{Pieces, TakenApart};
+use self::epochs::EpochIndex;
+use self::ops::TextOps;
+use self::pieces::{AppendIndex, TextDecomposition};
 use crate::history::History;
 
-pub(super) use self::refute::Window;
+pub(super) use self::refute::TextCounterexample;
 
 /// Unverified result of analysing a key's texts.
-pub(super) enum Told {
+pub(super) enum TextAnalysis {
     /// A candidate linearization, as operation indices.
     Order(Vec<usize>),
     /// A candidate counterexample of a few operations, in invocation order.
-    Refuted(Window),
+    Refuted(TextCounterexample),
     /// The texts do not decide the key.
-    Nothing,
+    Unknown,
 }
 
 /// Analyses the texts of the key whose operations are at `indices`.
-pub(super) fn told(history: &History, places: &[u32]) -> Told {
-    let Some(deeds) = Deeds::of(history, places) else {
-        return Told::Nothing;
+pub(super) fn analyse_texts(history: &History, indices: &[u32]) -> TextAnalysis {
+    let Some(ops) = TextOps::new(history, indices) else {
+        return TextAnalysis::Unknown;
     };
-    let bases = Bases::of(&deeds);
-    let reads = bases.epochs(&deeds);
-    let pieces = Pieces::of(&deeds);
-    let taken_apart: Vec<TakenApart> =
-        reads.epochs().map(|epoch| pieces.take_apart(&deeds, epoch)).collect();
-    if let Some(window) = refute::window(&deeds, &bases, &reads, &pieces, &taken_apart) {
-        return Told::Refuted(window);
+    let bases = EpochIndex::new(&ops);
+    let reads = bases.assign_epochs(&ops);
+    let pieces = AppendIndex::new(&ops);
+    let decompositions: Vec<TextDecomposition> =
+        reads.epochs().map(|epoch| pieces.decompose(&ops, epoch)).collect();
+    if let Some(window) =
+        refute::find_counterexample(&ops, &bases, &reads, &pieces, &decompositions)
+    {
+        return TextAnalysis::Refuted(window);
     }
-    match order::order(&deeds, &reads, &pieces, &taken_apart) {
-        Some(order) => Told::Order(order),
-        None => Told::Nothing,
+    match order::linearization(&ops, &reads, &pieces, &decompositions) {
+        Some(order) => TextAnalysis::Order(order),
+        None => TextAnalysis::Unknown,
     }
 }

@@ -6,12 +6,12 @@
 //! blocks must each come first (Gibbons and Korach 1997). An unobserved append goes at the end of
 //! the latest epoch that began before it returned.
 
-use super::bases::Reads;
-use super::deeds::{Deed, Deeds};
-use super::pieces::{Pieces, TakenApart};
+use super::epochs::ReadsByEpoch;
+use super::ops::{TextOp, TextOps};
+use super::pieces::{AppendIndex, TextDecomposition};
 
 /// One epoch's operations, which are contiguous in the linearization.
-struct Block {
+struct EpochBlock {
     /// Start of the block's range in [`EpochBlocks::indices`].
     begin: usize,
     end: usize,
@@ -20,84 +20,87 @@ struct Block {
 }
 
 /// The blocks of all epochs, in order of creation.
-struct Blocks {
-    places: Vec<u32>,
-    blocks: Vec<Block>,
+struct EpochBlocks {
+    indices: Vec<u32>,
+    blocks: Vec<EpochBlock>,
 }
 
-impl Blocks {
-    fn begin(&mut self, base: &Deed<'_>) {
-        self.blocks.push(Block {
-            begin: self.places.len(),
-            end: self.places.len(),
+impl EpochBlocks {
+    fn start_block(&mut self, base: &TextOp<'_>) {
+        self.blocks.push(EpochBlock {
+            begin: self.indices.len(),
+            end: self.indices.len(),
             first_return_ns: i64::MAX,
             last_invocation_ns: i64::MIN,
         });
         self.push(base);
     }
 
-    fn push(&mut self, deed: &Deed<'_>) {
+    fn push(&mut self, op: &TextOp<'_>) {
         let Some(block) = self.blocks.last_mut() else { return };
-        block.first_return_ns = block.first_return_ns.min(deed.returned_ns);
-        block.last_invocation_ns = block.last_invocation_ns.max(deed.invoked_ns);
+        block.first_return_ns = block.first_return_ns.min(op.returned_ns);
+        block.last_invocation_ns = block.last_invocation_ns.max(op.invoked_ns);
         // The initial null is not an operation of the history.
-        if deed.invoked_ns != i64::MIN {
-            self.places.push(deed.place);
-            block.end = self.places.len();
+        if op.invoked_ns != i64::MIN {
+            self.indices.push(op.index);
+            block.end = self.indices.len();
         }
     }
 }
 
 /// Returns a candidate linearization as operation indices, or `None` if the texts are inconsistent.
 /// It is valid if the key is linearizable and its texts decompose uniquely.
-pub(super) fn order(
-    deeds: &Deeds<'_>,
-    reads: &Reads,
-    pieces: &Pieces<'_>,
-    taken_apart: &[TakenApart],
+pub(super) fn linearization(
+    ops: &TextOps<'_>,
+    reads: &ReadsByEpoch,
+    pieces: &AppendIndex<'_>,
+    decompositions: &[TextDecomposition],
 ) -> Option<Vec<usize>> {
-    if deeds.has_cas || reads.lost.is_some() {
+    if ops.has_cas || reads.orphan.is_some() {
         return None;
     }
-    let mut blocks = Blocks {
-        places: Vec::with_capacity(deeds.reads.len() + deeds.resets.len() + deeds.appends.len()),
+    let mut blocks = EpochBlocks {
+        indices: Vec::with_capacity(ops.reads.len() + ops.resets.len() + ops.appends.len()),
         blocks: Vec::new(),
     };
-    let mut is_read = vec![false; deeds.resets.len()];
-    let mut is_seen = vec![false; deeds.appends.len()];
+    let mut is_read = vec![false; ops.resets.len()];
+    let mut is_seen = vec![false; ops.appends.len()];
     let mut used = vec![0; pieces.len()];
-    for (epoch, apart) in reads.epochs().zip(taken_apart) {
+    for (epoch, decomposition) in reads.epochs().zip(decompositions) {
         let base = epoch[0].base as usize;
         is_read[base] = true;
-        blocks.begin(&deeds.resets[base]);
-        let mut left = apart.pieces.iter().peekable();
-        for dated in epoch {
-            let read = &deeds.reads[dated.read as usize];
-            while let Some(piece) = left.next_if(|piece| piece.end < read.length()) {
+        blocks.start_block(&ops.resets[base]);
+        let mut remaining = decomposition.pieces.iter().peekable();
+        for assigned in epoch {
+            let read = &ops.reads[assigned.read as usize];
+            while let Some(piece) = remaining.next_if(|piece| piece.end < read.length()) {
                 let append = *pieces.appends(piece.text).get(used[piece.text as usize])?;
                 used[piece.text as usize] += 1;
                 is_seen[append as usize] = true;
-                blocks.push(&deeds.appends[append as usize]);
+                blocks.push(&ops.appends[append as usize]);
             }
             blocks.push(read);
         }
     }
-    let unread = deeds
+    let unread = ops
         .resets
         .iter()
         .zip(&is_read)
         .filter(|(reset, is_read)| reset.is_required() && !**is_read);
-    unread.for_each(|(reset, _)| blocks.begin(reset));
-    let unseen = deeds
+    unread.for_each(|(reset, _)| blocks.start_block(reset));
+    let unseen = ops
         .appends
         .iter()
         .zip(&is_seen)
         .filter(|(append, is_seen)| append.is_required() && !**is_seen);
-    Some(sorted(blocks, unseen.map(|(append, _)| append)))
+    Some(sort_blocks(blocks, unseen.map(|(append, _)| append)))
 }
 
-fn sorted<'d>(blocks: Blocks, unseen: impl Iterator<Item = &'d Deed<'d>>) -> Vec<usize> {
-    let Blocks { places, mut blocks } = blocks;
+fn sort_blocks<'d>(
+    blocks: EpochBlocks,
+    unobserved: impl Iterator<Item = &'d TextOp<'d>>,
+) -> Vec<usize> {
+    let EpochBlocks { indices, mut blocks } = blocks;
     blocks.sort_by_key(|block| {
         (block.first_return_ns.min(block.last_invocation_ns), block.last_invocation_ns)
     });
@@ -110,21 +113,23 @@ fn sorted<'d>(blocks: Blocks, unseen: impl Iterator<Item = &'d Deed<'d>>) -> Vec
         })
         .collect();
     // The unobserved appends arrive in invocation order.
-    let mut unseen: Vec<(usize, u32)> = unseen
+    let mut unobserved: Vec<(usize, u32)> = unobserved
         .map(|append| {
-            (begun.partition_point(|&begun_ns| begun_ns <= append.returned_ns), append.place)
+            (begun.partition_point(|&begun_ns| begun_ns <= append.returned_ns), append.index)
         })
         .collect();
-    unseen.sort_by_key(|&(blocks_before, _)| blocks_before);
-    let mut unseen = unseen.into_iter().peekable();
-    let mut order = Vec::with_capacity(places.len() + unseen.len());
+    unobserved.sort_by_key(|&(blocks_before, _)| blocks_before);
+    let mut unobserved = unobserved.into_iter().peekable();
+    let mut order = Vec::with_capacity(indices.len() + unobserved.len());
     for (number, block) in (1..).zip(&blocks) {
         // Appends before the first block extend the initial null.
-        while let Some((_, place)) = unseen.next_if(|&(blocks_before, _)| blocks_before < number) {
-            order.push(place as usize);
+        while let Some((_, index)) =
+            unobserved.next_if(|&(blocks_before, _)| blocks_before < number)
+        {
+            order.push(index as usize);
         }
-        order.extend(places[block.begin..block.end].iter().map(|&place| place as usize));
+        order.extend(indices[block.begin..block.end].iter().map(|&index| index as usize));
     }
-    order.extend(unseen.map(|(_, place)| place as usize));
+    order.extend(unobserved.map(|(_, index)| index as usize));
     order
 }

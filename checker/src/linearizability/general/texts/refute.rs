@@ -2,133 +2,142 @@
 
 use rustc_hash::FxHashMap;
 
-use super::bases::{Bases, Dated, Reads};
-use super::deeds::{Deed, Deeds, grows};
-use super::pieces::{Pieces, TakenApart};
+use super::epochs::{EpochIndex, EpochRead, ReadsByEpoch};
+use super::ops::{TextOp, TextOps, can_grow_into};
+use super::pieces::{AppendIndex, TextDecomposition};
 use crate::sorting::LightSort as _;
 
 /// A counterexample for a string key, as operation indices in invocation order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in super::super) struct Window {
-    pub(in super::super) places: Vec<usize>,
+pub(in super::super) struct TextCounterexample {
+    pub(in super::super) indices: Vec<usize>,
     /// The read that cannot be linearized.
     pub(in super::super) stuck: usize,
     /// Return time of `stuck`, when the violation became certain.
     pub(in super::super) certain_ns: i64,
 }
 
-impl Window {
+impl TextCounterexample {
     /// Builds a counterexample around `read`. Each of `others` returned before `read` or is
     /// optional.
-    fn of(read: &Deed<'_>, others: &[&Deed<'_>]) -> Window {
-        let mut deeds: Vec<&Deed<'_>> = others.iter().copied().chain([read]).collect();
+    fn new(read: &TextOp<'_>, others: &[&TextOp<'_>]) -> TextCounterexample {
+        let mut ops: Vec<&TextOp<'_>> = others.iter().copied().chain([read]).collect();
         // The initial null is not an operation of the history.
-        deeds.retain(|deed| deed.invoked_ns != i64::MIN);
-        deeds.light_sort_by_key(|deed| (deed.invoked_ns, deed.place));
-        deeds.dedup_by_key(|deed| deed.place);
-        Window {
-            places: deeds.iter().map(|deed| deed.place as usize).collect(),
-            stuck: read.place as usize,
+        ops.retain(|op| op.invoked_ns != i64::MIN);
+        ops.light_sort_by_key(|op| (op.invoked_ns, op.index));
+        ops.dedup_by_key(|op| op.index);
+        TextCounterexample {
+            indices: ops.iter().map(|op| op.index as usize).collect(),
+            stuck: read.index as usize,
             certain_ns: read.returned_ns,
         }
     }
 }
 
 /// Returns the counterexample that became certain first, preferring fewer operations on a tie.
-pub(super) fn window(
-    deeds: &Deeds<'_>,
-    bases: &Bases<'_>,
-    reads: &Reads,
-    pieces: &Pieces<'_>,
-    taken_apart: &[TakenApart],
-) -> Option<Window> {
-    let lost = reads.lost.map(|read| from_nothing(deeds, bases, &deeds.reads[read as usize]));
-    let mut work = Work::of(deeds);
-    let of_epochs = reads.epochs().zip(taken_apart).flat_map(|(epoch, apart)| {
-        let epoch = Epoch {
-            deeds,
+pub(super) fn find_counterexample(
+    ops: &TextOps<'_>,
+    bases: &EpochIndex<'_>,
+    reads: &ReadsByEpoch,
+    pieces: &AppendIndex<'_>,
+    decompositions: &[TextDecomposition],
+) -> Option<TextCounterexample> {
+    let orphan =
+        reads.orphan.map(|read| orphan_read_counterexample(ops, bases, &ops.reads[read as usize]));
+    let mut budget = ScanBudget::new(ops);
+    let per_epoch = reads.epochs().zip(decompositions).flat_map(|(epoch, decomposition)| {
+        let epoch = EpochCheck {
+            deeds: ops,
             pieces,
-            apart,
-            base: &deeds.resets[epoch[0].base as usize],
-            is_whole: epoch.last().is_some_and(|last| last.certain),
+            decomposition,
+            base: &ops.resets[epoch[0].base as usize],
+            is_last_read_decomposed: epoch.last().is_some_and(|last| last.certain),
             reads: epoch
                 .iter()
-                .filter(|dated| dated.certain)
-                .map(|dated: &Dated| &deeds.reads[dated.read as usize])
+                .filter(|assigned| assigned.certain)
+                .map(|assigned: &EpochRead| &ops.reads[assigned.read as usize])
                 .collect(),
         };
-        [epoch.two_reads(), epoch.made_up(), epoch.missing(&mut work)]
+        [
+            epoch.find_conflicting_reads(),
+            epoch.find_phantom_piece(),
+            epoch.find_lost_append(&mut budget),
+        ]
     });
-    let found = lost.into_iter().chain(of_epochs.flatten());
-    found.min_by_key(|window| (window.certain_ns, window.places.len()))
+    let found = orphan.into_iter().chain(per_epoch.flatten());
+    found.min_by_key(|window| (window.certain_ns, window.indices.len()))
 }
 
 /// Builds the counterexample for a read without a possible epoch: the read, its likely source, and
 /// the write that overwrote every possible source.
-fn from_nothing(deeds: &Deeds<'_>, bases: &Bases<'_>, read: &Deed<'_>) -> Window {
+fn orphan_read_counterexample(
+    ops: &TextOps<'_>,
+    bases: &EpochIndex<'_>,
+    read: &TextOp<'_>,
+) -> TextCounterexample {
     let overwritten_ns = bases.overwritten_ns(read);
-    let is_it = |reset: &&Deed<'_>| {
+    let is_overwriter = |reset: &&TextOp<'_>| {
         reset.invoked_ns == overwritten_ns && reset.returned_ns < read.invoked_ns
     };
-    let source = bases.source(deeds, read).map(|source| &deeds.resets[source as usize]);
-    let others: Vec<&Deed<'_>> =
-        deeds.resets.iter().find(is_it).into_iter().chain(source).collect();
-    Window::of(read, &others)
+    let source = bases.likely_source(ops, read).map(|source| &ops.resets[source as usize]);
+    let others: Vec<&TextOp<'_>> =
+        ops.resets.iter().find(is_overwriter).into_iter().chain(source).collect();
+    TextCounterexample::new(read, &others)
 }
 
 /// Remaining appends and bytes that may be scanned, which bounds the time on any history.
-struct Work {
+struct ScanBudget {
     appends: usize,
     bytes: usize,
 }
 
-impl Work {
-    fn of(deeds: &Deeds<'_>) -> Work {
-        let all = deeds.appends.iter().chain(&deeds.reads);
-        Work {
-            appends: 8 * deeds.appends.len() + 1_000,
-            bytes: 8 * all.map(Deed::length).sum::<usize>() + 1_000_000,
+impl ScanBudget {
+    fn new(ops: &TextOps<'_>) -> ScanBudget {
+        let all = ops.appends.iter().chain(&ops.reads);
+        ScanBudget {
+            appends: 8 * ops.appends.len() + 1_000,
+            bytes: 8 * all.map(TextOp::length).sum::<usize>() + 1_000_000,
         }
     }
 
-    fn spend(left: &mut usize, amount: usize) -> bool {
-        *left = left.saturating_sub(amount);
-        *left > 0
+    fn try_spend(remaining: &mut usize, amount: usize) -> bool {
+        *remaining = remaining.saturating_sub(amount);
+        *remaining > 0
     }
 }
 
 /// An epoch and the reads that certainly belong to it.
-struct Epoch<'e, 'a> {
-    deeds: &'e Deeds<'a>,
-    pieces: &'e Pieces<'a>,
-    base: &'e Deed<'a>,
+struct EpochCheck<'e, 'a> {
+    deeds: &'e TextOps<'a>,
+    pieces: &'e AppendIndex<'a>,
+    base: &'e TextOp<'a>,
     /// The reads, sorted by length.
-    reads: Vec<&'e Deed<'a>>,
-    apart: &'e TakenApart,
+    reads: Vec<&'e TextOp<'a>>,
+    decomposition: &'e TextDecomposition,
     /// Whether `decomposition` describes the last of `reads`.
-    is_whole: bool,
+    is_last_read_decomposed: bool,
 }
 
-impl Epoch<'_, '_> {
+impl EpochCheck<'_, '_> {
     /// Finds two reads of which neither is a prefix of the other, or of which the longer returned
     /// before the shorter began.
-    fn two_reads(&self) -> Option<Window> {
+    fn find_conflicting_reads(&self) -> Option<TextCounterexample> {
         let forked = self
             .reads
             .windows(2)
-            .find(|two| two[0].text != two[1].text && !grows(two[0].text, two[1].text));
+            .find(|two| two[0].text != two[1].text && !can_grow_into(two[0].text, two[1].text));
         if let Some(&[one, other]) = forked {
             let (first, last) =
                 if one.returned_ns <= other.returned_ns { (one, other) } else { (other, one) };
-            return Some(Window::of(last, &[self.base, first]));
+            return Some(TextCounterexample::new(last, &[self.base, first]));
         }
-        let mut earliest: Option<&Deed<'_>> = None;
-        let mut found: Option<Window> = None;
+        let mut earliest: Option<&TextOp<'_>> = None;
+        let mut found: Option<TextCounterexample> = None;
         for same in self.reads.chunk_by(|one, other| one.length() == other.length()).rev() {
             if let Some(longer) = earliest {
                 let late = same.iter().filter(|read| read.invoked_ns > longer.returned_ns);
                 let late = late.min_by_key(|read| read.returned_ns);
-                let late = late.map(|read| Window::of(read, &[self.base, longer]));
+                let late = late.map(|read| TextCounterexample::new(read, &[self.base, longer]));
                 found = found.into_iter().chain(late).min_by_key(|window| window.certain_ns);
             }
             earliest = same.iter().copied().chain(earliest).min_by_key(|read| read.returned_ns);
@@ -138,53 +147,55 @@ impl Epoch<'_, '_> {
 
     /// Finds a read containing a piece that had not been appended, or not that often, when it
     /// returned.
-    fn made_up(&self) -> Option<Window> {
-        if !self.apart.is_only_way || !self.is_whole {
+    fn find_phantom_piece(&self) -> Option<TextCounterexample> {
+        if !self.decomposition.is_unique || !self.is_last_read_decomposed {
             return None;
         }
-        let shows = |end: usize| {
+        let first_read_containing = |end: usize| {
             let first = self.reads.partition_point(|read| read.length() <= end);
             self.reads.get(first).copied()
         };
         let mut used: FxHashMap<u32, usize> = FxHashMap::default();
-        for piece in &self.apart.pieces {
+        for piece in &self.decomposition.pieces {
             let used = used.entry(piece.text).or_default();
             let appends = self.pieces.appends(piece.text);
-            let read = shows(piece.end)?;
+            let read = first_read_containing(piece.end)?;
             let begun =
-                |&place: &u32| self.deeds.appends[place as usize].invoked_ns <= read.returned_ns;
+                |&index: &u32| self.deeds.appends[index as usize].invoked_ns <= read.returned_ns;
             if appends.get(*used).is_none_or(|append| !begun(append)) {
                 let same = appends
                     .iter()
                     .take(*used + 1)
-                    .map(|&place| &self.deeds.appends[place as usize]);
-                let others: Vec<&Deed<'_>> = same.chain([self.base]).collect();
-                return (others.len() <= SHOWN_MAX).then(|| Window::of(read, &others));
+                    .map(|&index| &self.deeds.appends[index as usize]);
+                let others: Vec<&TextOp<'_>> = same.chain([self.base]).collect();
+                return (others.len() <= CITED_OPERATIONS_MAX)
+                    .then(|| TextCounterexample::new(read, &others));
             }
             *used += 1;
         }
         // Any text after the last piece matches no append.
-        shows(self.apart.end + 1).map(|read| Window::of(read, &[self.base]))
+        first_read_containing(self.decomposition.end + 1)
+            .map(|read| TextCounterexample::new(read, &[self.base]))
     }
 
     /// Finds a read that lacks an append which ran entirely between the epoch's start and the read.
-    fn missing(&self, work: &mut Work) -> Option<Window> {
+    fn find_lost_append(&self, budget: &mut ScanBudget) -> Option<TextCounterexample> {
         // The first operation to return that proves the epoch had started.
         let known =
-            self.reads.iter().copied().chain([self.base]).min_by_key(|deed| deed.returned_ns)?;
+            self.reads.iter().copied().chain([self.base]).min_by_key(|op| op.returned_ns)?;
         let mut by_invocation = self.reads.clone();
         by_invocation.light_sort_by_key(|read| read.invoked_ns);
         // For each position, the shortest read invoked from there on.
         let mut shortest = by_invocation.clone();
-        for place in (1..shortest.len()).rev() {
-            if shortest[place].length() < shortest[place - 1].length() {
-                shortest[place - 1] = shortest[place];
+        for index in (1..shortest.len()).rev() {
+            if shortest[index].length() < shortest[index - 1].length() {
+                shortest[index - 1] = shortest[index];
             }
         }
         let last_ns = by_invocation.last()?.invoked_ns;
         let mut ends: FxHashMap<u32, usize> = FxHashMap::default();
-        if self.is_whole {
-            for piece in self.apart.pieces.iter().rev() {
+        if self.is_last_read_decomposed {
+            for piece in self.decomposition.pieces.iter().rev() {
                 ends.insert(piece.text, piece.end);
             }
         }
@@ -192,7 +203,7 @@ impl Epoch<'_, '_> {
         let first = appends.partition_point(|append| append.invoked_ns <= known.returned_ns);
         let within = appends[first..].iter().take_while(|append| append.invoked_ns < last_ns);
         for append in within {
-            if !Work::spend(&mut work.appends, 1) {
+            if !ScanBudget::try_spend(&mut budget.appends, 1) {
                 return None;
             }
             let after = by_invocation.partition_point(|read| read.invoked_ns <= append.returned_ns);
@@ -202,12 +213,12 @@ impl Epoch<'_, '_> {
             if end.is_some_and(|&end| end < read.length()) {
                 continue;
             }
-            if !Work::spend(&mut work.bytes, read.length()) {
+            if !ScanBudget::try_spend(&mut budget.bytes, read.length()) {
                 return None;
             }
-            let behind = read.text.and_then(|text| text.get(known.text.map_or(0, str::len)..));
-            if behind.is_none_or(|behind| !behind.contains(text)) {
-                return Some(Window::of(read, &[self.base, known, append]));
+            let suffix = read.text.and_then(|text| text.get(known.text.map_or(0, str::len)..));
+            if suffix.is_none_or(|suffix| !suffix.contains(text)) {
+                return Some(TextCounterexample::new(read, &[self.base, known, append]));
             }
         }
         None
@@ -215,4 +226,4 @@ impl Epoch<'_, '_> {
 }
 
 /// Maximum number of supporting operations in a counterexample.
-const SHOWN_MAX: usize = 8;
+const CITED_OPERATIONS_MAX: usize = 8;

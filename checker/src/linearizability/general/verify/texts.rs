@@ -8,25 +8,25 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::super::claim::seen;
+use super::super::claim::model_ops;
 use crate::history::History;
-use crate::model::{Kv, RegisterOp, Value};
+use crate::model::{KvModel, ModelValue, RegisterOp};
 
 /// A value that was read or written, with the operation's interval.
 #[derive(Debug, Clone)]
-struct Shown {
-    value: Value,
+struct TimedText {
+    value: ModelValue,
     text: Option<String>,
     invoked_ns: i64,
     returned_ns: i64,
 }
 
-impl Shown {
-    fn of(value: &Value, invoked_ns: i64, returned_ns: i64) -> Shown {
-        Shown {
+impl TimedText {
+    fn new(value: &ModelValue, invoked_ns: i64, returned_ns: i64) -> TimedText {
+        TimedText {
             value: value.clone(),
             // Appending to null is the same as appending to the empty text.
-            text: if *value == Value::Null { Some(String::new()) } else { value.text() },
+            text: if *value == ModelValue::Null { Some(String::new()) } else { value.text() },
             invoked_ns,
             returned_ns,
         }
@@ -34,54 +34,55 @@ impl Shown {
 
     /// Returns the suffix that appends must have added to `from` to give this value, or `None` if
     /// that is impossible.
-    fn behind<'a>(&'a self, from: &Shown) -> Option<&'a str> {
+    fn suffix_after<'a>(&'a self, from: &TimedText) -> Option<&'a str> {
         if from.value == self.value {
             return Some("");
         }
-        let text = self.text.as_ref().filter(|_| self.value != Value::Null)?;
+        let text = self.text.as_ref().filter(|_| self.value != ModelValue::Null)?;
         text.strip_prefix(from.text.as_deref()?)
     }
 }
 
-struct Append {
+struct TimedAppend {
     text: Arc<str>,
     invoked_ns: i64,
     returned_ns: i64,
 }
 
 /// The writes and appends of one key, and the reads that the counterexample cites.
-struct Key {
+struct KeyTexts {
     /// The initial null, and the values of all writes and compare-and-sets.
-    left: Vec<Shown>,
-    appends: Vec<Append>,
+    writes: Vec<TimedText>,
+    appends: Vec<TimedAppend>,
     /// Indices into `appends` of those that the counterexample cites.
-    named: Vec<usize>,
-    reads: Vec<Shown>,
+    cited_appends: Vec<usize>,
+    reads: Vec<TimedText>,
 }
 
-impl Key {
-    fn of(history: &History, places: &[u32], window: &[usize]) -> Option<Key> {
-        let mut key = Key {
-            left: vec![Shown::of(&Value::Null, i64::MIN, i64::MIN)],
+impl KeyTexts {
+    fn new(history: &History, indices: &[u32], window: &[usize]) -> Option<KeyTexts> {
+        let mut key = KeyTexts {
+            writes: vec![TimedText::new(&ModelValue::Null, i64::MIN, i64::MIN)],
             appends: Vec::new(),
-            named: Vec::new(),
+            cited_appends: Vec::new(),
             reads: Vec::new(),
         };
         let mut name: Option<String> = None;
-        for item in seen(history, &Kv, places.iter().map(|&place| place as usize)) {
+        for item in model_ops(history, &KvModel, indices.iter().map(|&index| index as usize)) {
             let [micro] = &item.op.0[..] else { return None };
             if *name.get_or_insert_with(|| micro.key.clone()) != micro.key {
                 return None;
             }
-            let shown = |value: &Value| Shown::of(value, item.invoked_ns, item.returned_ns);
-            let is_named = window.contains(&item.place);
+            let timed =
+                |value: &ModelValue| TimedText::new(value, item.invoked_ns, item.returned_ns);
+            let is_cited = window.contains(&item.index);
             match &micro.op {
-                RegisterOp::Read(value) if is_named => key.reads.push(shown(value)),
+                RegisterOp::Read(value) if is_cited => key.reads.push(timed(value)),
                 RegisterOp::Read(_) | RegisterOp::NotRead(_) => {}
-                RegisterOp::Write(new) | RegisterOp::Cas(_, new) => key.left.push(shown(new)),
+                RegisterOp::Write(new) | RegisterOp::Cas(_, new) => key.writes.push(timed(new)),
                 RegisterOp::Append(text) => {
-                    key.named.extend(is_named.then_some(key.appends.len()));
-                    key.appends.push(Append {
+                    key.cited_appends.extend(is_cited.then_some(key.appends.len()));
+                    key.appends.push(TimedAppend {
                         text: text.clone(),
                         invoked_ns: item.invoked_ns,
                         returned_ns: item.returned_ns,
@@ -94,69 +95,70 @@ impl Key {
 
     /// Returns the only write that can be the last before `read`, `Ok(None)` if several can, or an
     /// error if none can.
-    fn base(&self, read: &Shown) -> Result<Option<usize>, NoBase> {
-        let done = self.left.iter().filter(|left| left.returned_ns < read.invoked_ns);
-        let overwritten_ns = done.map(|left| left.invoked_ns).max().unwrap_or(i64::MIN);
-        let is_possible = |left: &Shown| {
-            left.invoked_ns <= read.returned_ns
-                && left.returned_ns >= overwritten_ns
-                && read.behind(left).is_some()
+    fn find_base_write(&self, read: &TimedText) -> Result<Option<usize>, NoBaseWrite> {
+        let done = self.writes.iter().filter(|write| write.returned_ns < read.invoked_ns);
+        let overwritten_ns = done.map(|write| write.invoked_ns).max().unwrap_or(i64::MIN);
+        let is_possible = |write: &TimedText| {
+            write.invoked_ns <= read.returned_ns
+                && write.returned_ns >= overwritten_ns
+                && read.suffix_after(write).is_some()
         };
-        let mut possible = (0..self.left.len()).filter(|&place| is_possible(&self.left[place]));
-        let first = possible.next().ok_or(NoBase)?;
+        let mut possible = (0..self.writes.len()).filter(|&index| is_possible(&self.writes[index]));
+        let first = possible.next().ok_or(NoBaseWrite)?;
         Ok(possible.next().is_none().then_some(first))
     }
 
     /// Returns whether the cited operations rule out `read`.
-    fn is_impossible(&self, read: &Shown) -> bool {
-        let base = match self.base(read) {
-            Err(NoBase) => return true,
+    fn is_impossible(&self, read: &TimedText) -> bool {
+        let base = match self.find_base_write(read) {
+            Err(NoBaseWrite) => return true,
             Ok(None) => return false,
             Ok(Some(base)) => base,
         };
-        let same = self.reads.iter().filter(|other| self.base(other) == Ok(Some(base)));
-        let mut known = same.chain([&self.left[base]]);
-        self.is_made_up(read, &self.left[base]) || known.any(|known| self.contradicts(known, read))
+        let same = self.reads.iter().filter(|other| self.find_base_write(other) == Ok(Some(base)));
+        let mut known = same.chain([&self.writes[base]]);
+        self.has_phantom_suffix(read, &self.writes[base])
+            || known.any(|known| self.contradicts(known, read))
     }
 
     /// Returns whether `read` conflicts with `known`, a value that the key held in the same epoch.
-    fn contradicts(&self, known: &Shown, read: &Shown) -> bool {
-        let Some(behind) = read.behind(known) else {
-            return known.returned_ns < read.invoked_ns || known.behind(read).is_none();
+    fn contradicts(&self, known: &TimedText, read: &TimedText) -> bool {
+        let Some(suffix) = read.suffix_after(known) else {
+            return known.returned_ns < read.invoked_ns || known.suffix_after(read).is_none();
         };
-        self.named.iter().map(|&place| &self.appends[place]).any(|append| {
+        self.cited_appends.iter().map(|&index| &self.appends[index]).any(|append| {
             let between =
                 known.returned_ns < append.invoked_ns && append.returned_ns < read.invoked_ns;
             between
                 && (read.text.is_none()
-                    || read.value == Value::Null
-                    || !behind.contains(&*append.text))
+                    || read.value == ModelValue::Null
+                    || !suffix.contains(&*append.text))
         })
     }
 
     /// Returns whether the suffix of `read` after `base` cannot be built from the appends invoked
     /// before `read` returned. Returns false if the decomposition is ambiguous.
-    fn is_made_up(&self, read: &Shown, base: &Shown) -> bool {
-        let Some(mut behind) = read.behind(base) else { return false };
-        let mut left: HashMap<&str, usize> = HashMap::new();
+    fn has_phantom_suffix(&self, read: &TimedText, base: &TimedText) -> bool {
+        let Some(mut suffix) = read.suffix_after(base) else { return false };
+        let mut available: HashMap<&str, usize> = HashMap::new();
         let begun = self.appends.iter().filter(|append| append.invoked_ns <= read.returned_ns);
-        begun.for_each(|append| *left.entry(&append.text).or_default() += 1);
+        begun.for_each(|append| *available.entry(&append.text).or_default() += 1);
         let lengths: BTreeSet<usize> =
-            left.keys().map(|text| text.len()).filter(|&length| length > 0).collect();
-        while !behind.is_empty() {
+            available.keys().map(|text| text.len()).filter(|&length| length > 0).collect();
+        while !suffix.is_empty() {
             let mut fitting = lengths
                 .iter()
-                .filter_map(|&length| behind.get(..length))
-                .filter(|text| left.contains_key(text));
+                .filter_map(|&length| suffix.get(..length))
+                .filter(|text| available.contains_key(text));
             let (piece, other) = (fitting.next(), fitting.next());
             if other.is_some() {
                 return false;
             }
-            match piece.and_then(|piece| Some((piece, left.get_mut(piece)?))) {
+            match piece.and_then(|piece| Some((piece, available.get_mut(piece)?))) {
                 None | Some((_, 0)) => return true,
                 Some((piece, count)) => {
                     *count -= 1;
-                    behind = &behind[piece.len()..];
+                    suffix = &suffix[piece.len()..];
                 }
             }
         }
@@ -166,11 +168,15 @@ impl Key {
 
 /// Error for a read that cannot derive from any write.
 #[derive(Debug, PartialEq, Eq)]
-struct NoBase;
+struct NoBaseWrite;
 
 /// Returns whether the operations in `window` prove the key at `indices` not linearizable,
 /// regardless of the others.
-pub(in super::super) fn refutes(history: &History, places: &[u32], window: &[usize]) -> bool {
-    let key = Key::of(history, places, window);
+pub(in super::super) fn window_refutes_key(
+    history: &History,
+    indices: &[u32],
+    window: &[usize],
+) -> bool {
+    let key = KeyTexts::new(history, indices, window);
     key.is_some_and(|key| key.reads.iter().any(|read| key.is_impossible(read)))
 }

@@ -5,17 +5,17 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 
-use super::{SERVED, texts};
+use super::{COMMITTED_PUT, scenario_traces};
 use crate::trace::raft::RaftRules;
-use crate::trace::raft::event::What;
-use crate::trace::raft::line::Line;
-use crate::trace::raft::names::Names;
-use crate::trace::raft::scan::{Fields, Value as Scanned, pair};
+use crate::trace::raft::event::RaftEventKind;
+use crate::trace::raft::line::RaftTraceLine;
+use crate::trace::raft::names::RaftNameInterner;
+use crate::trace::raft::scan::{FieldScanner, ScannedValue, parse_pair};
 
 const GOLDEN: &str = include_str!("../../../../../node/tests/golden/raft_trace.jsonl");
 
-fn read(line: &str) -> Result<Option<What>, &'static str> {
-    Line::read(line.as_bytes())?.what(&mut Names::default(), 0)
+fn parse_event(line: &str) -> Result<Option<RaftEventKind>, &'static str> {
+    RaftTraceLine::parse(line.as_bytes())?.to_event(&mut RaftNameInterner::default(), 0)
 }
 
 /// The node's own tests check its output against the same file, which keeps writer and parser in
@@ -23,9 +23,9 @@ fn read(line: &str) -> Result<Option<What>, &'static str> {
 #[test]
 fn reads_every_kind_of_the_nodes_golden_trace() {
     for line in GOLDEN.lines() {
-        let what = read(line).unwrap_or_else(|refusal| panic!("{refusal}: {line}"));
-        assert!(what.is_some(), "a kind is passed over as unknown: {line}");
-        let read = Line::read(line.as_bytes()).expect("it was read before");
+        let event = parse_event(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        assert!(event.is_some(), "a kind is passed over as unknown: {line}");
+        let read = RaftTraceLine::parse(line.as_bytes()).expect("it was read before");
         assert_eq!((read.node(), read.incarnation(), read.lamport()), (Ok("n1"), Ok(2), Ok(8)));
     }
     let kinds = GOLDEN
@@ -36,15 +36,15 @@ fn reads_every_kind_of_the_nodes_golden_trace() {
 }
 
 #[test]
-fn kinds_and_fields_of_a_later_version_are_passed_over() {
-    assert_eq!(read(r#"{"node":"n1","kind":"hint","to":7,"term":"x"}"#), Ok(None));
+fn kinds_and_fields_of_a_later_version_are_ignored() {
+    assert_eq!(parse_event(r#"{"node":"n1","kind":"hint","to":7,"term":"x"}"#), Ok(None));
     let known =
         r#"{"zone":{"a":[1,"]"]},"node":"n1","kind":"hard","term":4,"vote":null,"more":-1.5e3}"#;
-    assert_eq!(read(known), Ok(Some(What::Hard { term: 4, vote: None })));
+    assert_eq!(parse_event(known), Ok(Some(RaftEventKind::Hard { term: 4, vote: None })));
 }
 
 #[test]
-fn refuses_what_is_no_event_with_a_reason() {
+fn rejects_a_malformed_event_with_a_reason() {
     for (line, reason) in [
         ("", "expected a JSON object"),
         ("[1]", "expected a JSON object"),
@@ -80,55 +80,58 @@ fn refuses_what_is_no_event_with_a_reason() {
         (r#"{"kind":"\"#, "unterminated string"),
         (r#"{"kind":tru}"#, "expected a value"),
     ] {
-        assert_eq!(read(line), Err(reason), "{line}");
+        assert_eq!(parse_event(line), Err(reason), "{line}");
     }
-    assert_eq!(Line::read(b"{\"a\":\"\xff\"}").err(), Some("the line is not valid UTF-8"));
+    assert_eq!(
+        RaftTraceLine::parse(b"{\"a\":\"\xff\"}").err(),
+        Some("the line is not valid UTF-8")
+    );
 }
 
 #[test]
 fn reads_a_pair_of_numbers_strictly() {
-    assert_eq!(pair("[7,3]"), Some((7, 3)));
-    assert_eq!(pair("[ 7 , 3 ]"), Some((7, 3)));
+    assert_eq!(parse_pair("[7,3]"), Some((7, 3)));
+    assert_eq!(parse_pair("[ 7 , 3 ]"), Some((7, 3)));
     for wrong in ["[7]", "[7,3,1]", "[07,3]", "[,]", "[-1,2]", "{7,3}", "[1.5,2]", "[+1,2]"] {
-        assert_eq!(pair(wrong), None, "{wrong}");
+        assert_eq!(parse_pair(wrong), None, "{wrong}");
     }
 }
 
 /// The scanner and `serde_json` must accept the same mutated lines and return the same values.
 #[test]
-fn scans_what_a_general_parser_reads() {
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
+fn the_scanner_agrees_with_serde_json() {
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let lines: Vec<&str> = GOLDEN.lines().collect();
     let bytes = br#"{}[]",:\0123456789.-+eE tfnulrasx/"#;
-    let mut n_taken = 0;
+    let mut n_accepted = 0;
     for _ in 0..40_000 {
-        let mut line = lines[chance.random_range(0..lines.len())].as_bytes().to_vec();
-        for _ in 0..chance.random_range(0..3) {
-            let place = chance.random_range(0..line.len());
-            match chance.random_range(0..3) {
-                0 => drop(line.remove(place)),
-                1 => line.insert(place, bytes[chance.random_range(0..bytes.len())]),
-                _ => line[place] = bytes[chance.random_range(0..bytes.len())],
+        let mut line = lines[rng.random_range(0..lines.len())].as_bytes().to_vec();
+        for _ in 0..rng.random_range(0..3) {
+            let index = rng.random_range(0..line.len());
+            match rng.random_range(0..3) {
+                0 => drop(line.remove(index)),
+                1 => line.insert(index, bytes[rng.random_range(0..bytes.len())]),
+                _ => line[index] = bytes[rng.random_range(0..bytes.len())],
             }
         }
         let general: Option<serde_json::Map<String, Value>> = serde_json::from_slice(&line).ok();
-        let scanned = scan(&line);
-        n_taken += usize::from(scanned.is_some());
+        let scanned = scan_to_json_map(&line);
+        n_accepted += usize::from(scanned.is_some());
         assert_eq!(scanned, general, "{}", String::from_utf8_lossy(&line));
     }
-    assert!((10_000..39_000).contains(&n_taken), "{n_taken}");
+    assert!((10_000..39_000).contains(&n_accepted), "{n_accepted}");
 }
 
-fn scan(line: &[u8]) -> Option<serde_json::Map<String, Value>> {
-    let mut fields = Fields::of(line).ok()?;
+fn scan_to_json_map(line: &[u8]) -> Option<serde_json::Map<String, Value>> {
+    let mut fields = FieldScanner::new(line).ok()?;
     let mut read = serde_json::Map::new();
-    while let Some((name, value)) = fields.next().ok()? {
+    while let Some((name, value)) = fields.next_field().ok()? {
         let value = match value {
-            Scanned::Text(text) => Value::String(text.into_owned()),
-            Scanned::Number(number) => number.into(),
-            Scanned::Bool(flag) => flag.into(),
-            Scanned::Null => Value::Null,
-            Scanned::OtherNumber(text) | Scanned::Nested(text) => {
+            ScannedValue::Text(text) => Value::String(text.into_owned()),
+            ScannedValue::Number(number) => number.into(),
+            ScannedValue::Bool(flag) => flag.into(),
+            ScannedValue::Null => Value::Null,
+            ScannedValue::OtherNumber(text) | ScannedValue::Nested(text) => {
                 serde_json::from_str(text).ok()?
             }
         };
@@ -149,8 +152,8 @@ fn an_endless_line_is_not_stored() {
 }
 
 #[test]
-fn hostile_numbers_do_no_harm() {
-    let texts = texts(SERVED);
+fn extreme_numbers_cause_no_panic() {
+    let texts = scenario_traces(COMMITTED_PUT);
     for (number, other) in
         [("1", "18446744073709551615"), ("2", "9223372036854775807"), ("0", "18446744073709551614")]
     {
@@ -178,7 +181,7 @@ fn hostile_numbers_do_no_harm() {
                 );
             }
             rules.finish();
-            let violations = rules.violations(&super::settled());
+            let violations = rules.violations(&super::all_nodes_exited());
             assert!(violations.iter().all(|violation| !violation.message.is_empty()));
         }
     }
@@ -188,9 +191,9 @@ fn hostile_numbers_do_no_harm() {
 fn integers_too_long_for_the_fast_path_are_still_integers() {
     for number in [10_u64.pow(18) - 1, 10_u64.pow(18), u64::MAX] {
         let line = format!(r#"{{"n":{number}}}"#);
-        let field = Fields::of(line.as_bytes()).unwrap().next().unwrap();
-        assert_eq!(field, Some(("n".into(), Scanned::Number(number))));
+        let field = FieldScanner::new(line.as_bytes()).unwrap().next_field().unwrap();
+        assert_eq!(field, Some(("n".into(), ScannedValue::Number(number))));
     }
-    let field = Fields::of(br#"{"n":18446744073709551616}"#).unwrap().next().unwrap();
-    assert_eq!(field, Some(("n".into(), Scanned::OtherNumber("18446744073709551616"))));
+    let field = FieldScanner::new(br#"{"n":18446744073709551616}"#).unwrap().next_field().unwrap();
+    assert_eq!(field, Some(("n".into(), ScannedValue::OtherNumber("18446744073709551616"))));
 }

@@ -6,22 +6,22 @@ mod damage;
 mod elections;
 mod entries;
 mod lines;
-mod members;
+mod membership;
 mod model;
 
 mod notation;
 mod random;
 
+mod incremental;
 mod reads;
 mod restarts;
-mod settling;
 mod writer;
 
 use std::collections::BTreeMap;
 
-use self::notation::{texts, texts_of};
+use self::notation::{scenario_traces, scenario_traces_for};
 use crate::trace::raft::RaftRules;
-use crate::trace::{Conditions, Violation};
+use crate::trace::{TraceConditions, TraceViolation};
 
 /// Scenario in which n1 and n2 elect n1 in term 1.
 const ELECTED: &str = "
@@ -32,7 +32,7 @@ const ELECTED: &str = "
 
 /// Scenario in which n1 is elected, a no-op and a put are committed and applied on n1 and n2, and
 /// the put is acknowledged.
-const SERVED: &str = "
+const COMMITTED_PUT: &str = "
     n1 vote 1 n1
     n2 vote 1 n1
     n1 leader 1
@@ -52,14 +52,14 @@ const SERVED: &str = "
 ";
 
 /// Returns the check conditions for a run in which all nodes have exited.
-fn settled() -> Conditions {
-    Conditions { settled: true, ..Conditions::default() }
+fn all_nodes_exited() -> TraceConditions {
+    TraceConditions { settled: true, ..TraceConditions::default() }
 }
 
 /// Feeds complete traces to a new checker and asserts that they parse.
-fn judged(texts: &BTreeMap<&str, String>) -> RaftRules {
-    let mut rules = RaftRules::new(texts.keys().copied());
-    for (node, text) in texts {
+fn check_traces(traces: &BTreeMap<&str, String>) -> RaftRules {
+    let mut rules = RaftRules::new(traces.keys().copied());
+    for (node, text) in traces {
         rules.feed(node, text.as_bytes());
     }
     rules.finish();
@@ -67,48 +67,48 @@ fn judged(texts: &BTreeMap<&str, String>) -> RaftRules {
     rules
 }
 
-fn broken(texts: &BTreeMap<&str, String>) -> Vec<Violation> {
-    judged(texts).violations(&settled())
+fn find_violations(traces: &BTreeMap<&str, String>) -> Vec<TraceViolation> {
+    check_traces(traces).violations(&all_nodes_exited())
 }
 
-fn names(violations: &[Violation]) -> Vec<&'static str> {
+fn rule_names(violations: &[TraceViolation]) -> Vec<&'static str> {
     violations.iter().map(|violation| violation.rule).collect()
 }
 
 /// Asserts that a three-node scenario violates exactly the `expected` rules.
 #[track_caller]
-fn check(story: &str, expected: &[&str]) {
-    let violations = broken(&texts(story));
-    assert_eq!(names(&violations), expected, "{violations:#?}");
+fn assert_violations(scenario: &str, expected: &[&str]) {
+    let violations = find_violations(&scenario_traces(scenario));
+    assert_eq!(rule_names(&violations), expected, "{violations:#?}");
 }
 
 /// Asserts that a five-node scenario violates exactly the `expected` rules.
 #[track_caller]
-fn check_five(story: &str, expected: &[&str]) {
-    let violations = broken(&texts_of(&notation::NODES, story));
-    assert_eq!(names(&violations), expected, "{violations:#?}");
+fn assert_five_node_violations(scenario: &str, expected: &[&str]) {
+    let violations = find_violations(&scenario_traces_for(&notation::NODES, scenario));
+    assert_eq!(rule_names(&violations), expected, "{violations:#?}");
 }
 
 #[test]
-fn an_election_and_a_put_keep_every_rule() {
-    check("", &[]);
-    check(ELECTED, &[]);
-    check(SERVED, &[]);
+fn an_election_and_a_put_violate_no_rule() {
+    assert_violations("", &[]);
+    assert_violations(ELECTED, &[]);
+    assert_violations(COMMITTED_PUT, &[]);
 }
 
 /// Every prefix is a legal trace, because all nodes may be killed at any moment.
 #[test]
-fn every_prefix_of_a_good_story_keeps_every_rule() {
-    let rows: Vec<&str> = SERVED.lines().collect();
+fn no_prefix_of_a_correct_scenario_violates_a_rule() {
+    let rows: Vec<&str> = COMMITTED_PUT.lines().collect();
     for end in 0..=rows.len() {
-        check(&rows[..end].join("\n"), &[]);
+        assert_violations(&rows[..end].join("\n"), &[]);
     }
 }
 
 #[test]
-fn a_violation_is_told_with_its_rule_its_two_events_and_what_is_around_it() {
-    let story = format!("{SERVED} n3 vote 1 n3\n n3 send n1 vote 1\n n2 vote 1 n3");
-    let violations = broken(&texts(&story));
+fn a_violation_reports_its_rule_its_two_events_and_the_surrounding_events() {
+    let scenario = format!("{COMMITTED_PUT} n3 vote 1 n3\n n3 send n1 vote 1\n n2 vote 1 n3");
+    let violations = find_violations(&scenario_traces(&scenario));
     let [violation] = &violations[..] else { panic!("{violations:#?}") };
     let text =
         format!("{}: {}\n{}", violation.rule, violation.message, violation.evidence.join("\n"));

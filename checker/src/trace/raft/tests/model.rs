@@ -14,11 +14,11 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::notation::NODES;
-use super::writer::{Begin, Item, Writer, next_state};
+use super::writer::{IncarnationStart, RaftTraceBuilder, TestLogEntry, next_state};
 
 /// Protocol bug to inject into the simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Bug {
+pub(super) enum ModelBug {
     None,
     VoteNotDurable,
     TwoVotes,
@@ -48,7 +48,7 @@ pub(super) enum Bug {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum ModelRole {
     Follower,
     Candidate,
     Leader,
@@ -56,77 +56,77 @@ enum Role {
 
 /// Cluster membership. `old` holds the previous voters during joint consensus.
 #[derive(Debug, Clone, PartialEq)]
-struct Config {
+struct ModelMembership {
     voters: Vec<usize>,
     old: Option<Vec<usize>>,
 }
 
 #[derive(Debug, Clone)]
-struct Snapshot {
-    at: (u64, u64),
+struct ModelSnapshot {
+    last_included: (u64, u64),
     state: u64,
-    done: BTreeSet<(String, u64)>,
-    config: (u64, Config),
+    applied_requests: BTreeSet<(String, u64)>,
+    config: (u64, ModelMembership),
 }
 
 #[derive(Debug, Clone)]
-enum Body {
+enum ModelMessageBody {
     Vote { last: (u64, u64) },
     VoteReply { ok: bool },
-    Append { prev: (u64, u64), items: Vec<Item>, commit: u64, round: u64 },
+    Append { prev: (u64, u64), items: Vec<TestLogEntry>, commit: u64, round: u64 },
     AppendReply { ok: bool, matched: u64, round: u64 },
-    Snapshot(Box<Snapshot>),
+    Snapshot(Box<ModelSnapshot>),
 }
 
 #[derive(Debug, Clone)]
-struct Message {
+struct ModelMessage {
     from: usize,
     to: usize,
     id: String,
     stamp: u64,
     term: u64,
-    body: Body,
+    body: ModelMessageBody,
 }
 
-struct PendingRead {
+struct ModelPendingRead {
     index: u64,
     begun_ns: u64,
     round: u64,
-    heard: BTreeSet<usize>,
+    confirmed_by: BTreeSet<usize>,
 }
 
-struct Node {
-    writer: Writer,
+struct ModelNode {
+    writer: RaftTraceBuilder,
     is_up: bool,
     term: u64,
     vote: Option<usize>,
     /// Term and vote that survive a restart under the durability bugs.
-    kept: (u64, Option<usize>),
+    persisted: (u64, Option<usize>),
     base: (u64, u64),
-    log: Vec<Item>,
+    log: Vec<TestLogEntry>,
     synced: u64,
-    snapshot: Snapshot,
+    snapshot: ModelSnapshot,
     commit: u64,
     applied: u64,
     state: u64,
-    done: BTreeSet<(String, u64)>,
+    applied_requests: BTreeSet<(String, u64)>,
     /// Truncated configuration that the node keeps using under `OldConfigAfterTruncation`.
-    stuck: Option<Config>,
-    role: Role,
+    stale_config: Option<ModelMembership>,
+    role: ModelRole,
     votes: BTreeSet<usize>,
     matched: Vec<u64>,
     next: Vec<u64>,
-    asks: BTreeMap<u64, Item>,
-    reads: Vec<PendingRead>,
+    pending_requests: BTreeMap<u64, TestLogEntry>,
+    reads: Vec<ModelPendingRead>,
     round: u64,
 }
 
-pub(super) struct World {
-    chance: ChaCha8Rng,
-    bug: Bug,
+pub(super) struct ModelCluster {
+    rng: ChaCha8Rng,
+    bug: ModelBug,
     now_ns: u64,
-    nodes: Vec<Node>,
-    messages: Vec<Message>,
+    nodes: Vec<ModelNode>,
+    messages: Vec<ModelMessage>,
     /// Side of the network partition that each node is on.
     sides: Vec<u8>,
     sequence: u64,
@@ -134,39 +134,39 @@ pub(super) struct World {
     pub(super) n_commits: u64,
 }
 
-fn asked(command: &str) -> Option<(&str, u64)> {
+fn parse_request_id(command: &str) -> Option<(&str, u64)> {
     let (client, rest) = command
         .split_once(':')
         .filter(|(client, _)| client.starts_with('c') && *client != "config")?;
     Some((client, rest.parse().ok()?))
 }
 
-fn spelled(config: &Config) -> String {
+fn format_config(config: &ModelMembership) -> String {
     let set = |set: &[usize]| set.iter().map(|node| NODES[*node]).collect::<Vec<_>>().join(",");
     let old = config.old.as_deref().map(|old| format!("+{}", set(old))).unwrap_or_default();
     format!("config:{}{old}", set(&config.voters))
 }
 
-fn read_config(command: &str) -> Option<Config> {
+fn parse_config(command: &str) -> Option<ModelMembership> {
     let text = command.strip_prefix("config:")?;
     let set = |set: &str| {
         set.split(',').filter_map(|name| NODES.iter().position(|node| *node == name)).collect()
     };
     let (new, old) = text.split_once('+').map_or((text, None), |(new, old)| (new, Some(old)));
     let old = old.map(set);
-    Some(Config { voters: set(new), old })
+    Some(ModelMembership { voters: set(new), old })
 }
 
-fn names(set: &[usize]) -> Vec<String> {
+fn node_names(set: &[usize]) -> Vec<String> {
     set.iter().map(|node| NODES[*node].to_owned()).collect()
 }
 
-impl Node {
-    fn last(&self) -> (u64, u64) {
+impl ModelNode {
+    fn last_index_and_term(&self) -> (u64, u64) {
         (self.base.0 + self.log.len() as u64, self.log.last().map_or(self.base.1, |item| item.term))
     }
 
-    fn item(&self, index: u64) -> Option<&Item> {
+    fn entry_at(&self, index: u64) -> Option<&TestLogEntry> {
         self.log.get(usize::try_from(index.checked_sub(self.base.0 + 1)?).ok()?)
     }
 
@@ -174,59 +174,59 @@ impl Node {
         if index == self.base.0 {
             Some(self.base.1)
         } else {
-            self.item(index).map(|item| item.term)
+            self.entry_at(index).map(|item| item.term)
         }
     }
 
     /// Returns the latest configuration in the log or snapshot, with its index.
-    fn config(&self) -> (u64, Config) {
+    fn latest_config(&self) -> (u64, ModelMembership) {
         let entries = (self.base.0 + 1..).zip(&self.log);
         let last =
-            entries.filter_map(|(index, item)| Some((index, read_config(&item.command)?))).last();
+            entries.filter_map(|(index, item)| Some((index, parse_config(&item.command)?))).last();
         last.unwrap_or_else(|| self.snapshot.config.clone())
     }
 
-    fn acting(&self) -> Config {
-        self.stuck.clone().unwrap_or_else(|| self.config().1)
+    fn effective_config(&self) -> ModelMembership {
+        self.stale_config.clone().unwrap_or_else(|| self.latest_config().1)
     }
 }
 
-impl World {
-    pub(super) fn new(seed: u64, bug: Bug) -> World {
-        let mut chance = ChaCha8Rng::seed_from_u64(seed);
-        let voters: Vec<usize> = (0..if chance.random_bool(0.5) { 3 } else { 5 }).collect();
+impl ModelCluster {
+    pub(super) fn new(seed: u64, bug: ModelBug) -> ModelCluster {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let voters: Vec<usize> = (0..if rng.random_bool(0.5) { 3 } else { 5 }).collect();
         let n_nodes = 5;
-        let node = |place: usize| Node {
-            writer: Writer::new(NODES[place]),
+        let node = |node_id: usize| ModelNode {
+            writer: RaftTraceBuilder::new(NODES[node_id]),
             is_up: true,
             term: 0,
             vote: None,
-            kept: (0, None),
+            persisted: (0, None),
             base: (0, 0),
             log: Vec::new(),
             synced: 0,
-            snapshot: Snapshot {
-                at: (0, 0),
+            snapshot: ModelSnapshot {
+                last_included: (0, 0),
                 state: 0,
-                done: BTreeSet::new(),
-                config: (0, Config { voters: voters.clone(), old: None }),
+                applied_requests: BTreeSet::new(),
+                config: (0, ModelMembership { voters: voters.clone(), old: None }),
             },
             commit: 0,
             applied: 0,
             state: 0,
-            done: BTreeSet::new(),
-            stuck: None,
-            role: Role::Follower,
+            applied_requests: BTreeSet::new(),
+            stale_config: None,
+            role: ModelRole::Follower,
             votes: BTreeSet::new(),
             matched: vec![0; n_nodes],
             next: vec![1; n_nodes],
-            asks: BTreeMap::new(),
+            pending_requests: BTreeMap::new(),
             reads: Vec::new(),
             round: 0,
         };
         let nodes = (0..n_nodes).map(node).collect();
-        let mut world = World {
-            chance,
+        let mut world = ModelCluster {
+            rng,
             bug,
             now_ns: 1_000_000,
             nodes,
@@ -236,8 +236,8 @@ impl World {
             commands: Vec::new(),
             n_commits: 0,
         };
-        for place in 0..n_nodes {
-            world.begin(place);
+        for node_id in 0..n_nodes {
+            world.trace_start(node_id);
         }
         world
     }
@@ -245,7 +245,7 @@ impl World {
     /// Runs `n_steps` random steps, and returns each node's trace and the number of commits.
     pub(super) fn run(mut self, n_steps: usize) -> (BTreeMap<&'static str, String>, u64) {
         for _ in 0..n_steps {
-            self.now_ns += self.chance.random_range(1_000..200_000);
+            self.now_ns += self.rng.random_range(1_000..200_000);
             self.step();
         }
         let texts = NODES.into_iter().zip(self.nodes.into_iter().map(|node| node.writer.text));
@@ -253,24 +253,25 @@ impl World {
     }
 
     fn step(&mut self) {
-        let anyone = self.chance.random_range(0..self.nodes.len());
+        let anyone = self.rng.random_range(0..self.nodes.len());
         // Most actions need a leader, so choose among the nodes that consider themselves leaders.
-        let leaders: Vec<usize> =
-            (0..self.nodes.len()).filter(|place| self.nodes[*place].role == Role::Leader).collect();
+        let leaders: Vec<usize> = (0..self.nodes.len())
+            .filter(|node_id| self.nodes[*node_id].role == ModelRole::Leader)
+            .collect();
         let leader = if leaders.is_empty() {
             anyone
         } else {
-            leaders[self.chance.random_range(0..leaders.len())]
+            leaders[self.rng.random_range(0..leaders.len())]
         };
-        if self.bug == Bug::SnapshotKeepsSuffix {
+        if self.bug == ModelBug::SnapshotKeepsSuffix {
             // This bug only shows with a snapshot that ends before a stale log suffix does.
             self.take_snapshot(leader);
         }
-        match self.chance.random_range(0..1_000) {
+        match self.rng.random_range(0..1_000) {
             0..680 => (0..3).for_each(|_| self.deliver()),
             680..760 => self.replicate(leader),
-            760..860 => self.request(leader),
-            860..900 => self.read(leader),
+            760..860 => self.submit_request(leader),
+            860..900 => self.start_read(leader),
             900..920 => self.fsync_leader(leader),
             920..935 => self.campaign(anyone),
             935..950 => self.take_snapshot(anyone),
@@ -278,7 +279,7 @@ impl World {
             956..964 => self.crash(anyone),
             964..984 => self.restart(anyone),
             984..990 => {
-                self.sides = (0..self.nodes.len()).map(|_| self.chance.random_range(0..2)).collect()
+                self.sides = (0..self.nodes.len()).map(|_| self.rng.random_range(0..2)).collect()
             }
             // Give extra weight to isolating the leader (evidence-fuzzing §2.1).
             990..995 => {
@@ -290,21 +291,22 @@ impl World {
     }
 
     /// Returns a node's trace writer, set to the current time and the next Lamport timestamp.
-    fn write(&mut self, place: usize) -> &mut Writer {
-        let writer = &mut self.nodes[place].writer;
+    fn tracer(&mut self, node_id: usize) -> &mut RaftTraceBuilder {
+        let writer = &mut self.nodes[node_id].writer;
         writer.stamp += 1;
         writer.mono_ns = self.now_ns;
         writer
     }
 
-    fn begin(&mut self, place: usize) {
-        let node = &self.nodes[place];
-        let (_, config) = node.config();
+    fn trace_start(&mut self, node_id: usize) {
+        let node = &self.nodes[node_id];
+        let (_, config) = node.latest_config();
         let (log, vote) = (node.log.clone(), node.vote.map(|vote| NODES[vote]));
         let (term, base, commit, applied, state) =
             (node.term, node.base, node.commit, node.applied, node.state);
-        let (voters, voters_old) = (names(&config.voters), config.old.as_deref().map(names));
-        self.write(place).begin(&Begin {
+        let (voters, voters_old) =
+            (node_names(&config.voters), config.old.as_deref().map(node_names));
+        self.tracer(node_id).start_incarnation(&IncarnationStart {
             term,
             vote,
             base,
@@ -318,26 +320,27 @@ impl World {
         });
     }
 
-    fn is_majority(&self, config: &Config, there: impl Fn(usize) -> bool) -> bool {
-        let of = |set: &[usize], by: usize| set.iter().filter(|node| there(**node)).count() >= by;
+    fn is_majority(&self, config: &ModelMembership, is_included: impl Fn(usize) -> bool) -> bool {
+        let of =
+            |set: &[usize], by: usize| set.iter().filter(|node| is_included(**node)).count() >= by;
         let enough = |set: &[usize]| of(set, set.len() / 2 + 1);
-        let old = if self.bug == Bug::JointIgnored { None } else { config.old.as_deref() };
+        let old = if self.bug == ModelBug::JointIgnored { None } else { config.old.as_deref() };
         enough(&config.voters) && old.is_none_or(enough)
     }
 
-    fn send(&mut self, from: usize, to: usize, body: Body) {
+    fn send(&mut self, from: usize, to: usize, body: ModelMessageBody) {
         let term = self.nodes[from].term;
         let (kind, ok) = match &body {
-            Body::Vote { .. } => ("vote", None),
-            Body::VoteReply { ok } => ("vote_reply", Some(*ok)),
-            Body::Append { .. } => ("append", None),
-            Body::AppendReply { ok, .. } => ("append_reply", Some(*ok)),
-            Body::Snapshot(_) => ("snapshot", None),
+            ModelMessageBody::Vote { .. } => ("vote", None),
+            ModelMessageBody::VoteReply { ok } => ("vote_reply", Some(*ok)),
+            ModelMessageBody::Append { .. } => ("append", None),
+            ModelMessageBody::AppendReply { ok, .. } => ("append_reply", Some(*ok)),
+            ModelMessageBody::Snapshot(_) => ("snapshot", None),
         };
-        let writer = self.write(from);
+        let writer = self.tracer(from);
         let id = writer.send(NODES[to], kind, term, ok);
         let stamp = writer.stamp;
-        self.messages.push(Message { from, to, id, stamp, term, body });
+        self.messages.push(ModelMessage { from, to, id, stamp, term, body });
     }
 
     fn deliver(&mut self) {
@@ -345,69 +348,71 @@ impl World {
             return;
         }
         // Usually deliver the oldest message. Links are ordered, but pauses delay some messages.
-        let late = self.chance.random_bool(0.2);
-        let place = if late { self.chance.random_range(0..self.messages.len()) } else { 0 };
-        let message = self.messages.remove(place);
+        let late = self.rng.random_bool(0.2);
+        let index = if late { self.rng.random_range(0..self.messages.len()) } else { 0 };
+        let message = self.messages.remove(index);
         let (from, to) = (message.from, message.to);
-        if self.sides[from] != self.sides[to]
-            || !self.nodes[to].is_up
-            || self.chance.random_bool(0.03)
+        if self.sides[from] != self.sides[to] || !self.nodes[to].is_up || self.rng.random_bool(0.03)
         {
             return;
         }
         let writer = &mut self.nodes[to].writer;
         writer.stamp = writer.stamp.max(message.stamp);
         let kind = match message.body {
-            Body::Vote { .. } => "vote",
-            Body::VoteReply { .. } => "vote_reply",
-            Body::Append { .. } => "append",
-            Body::AppendReply { .. } => "append_reply",
-            Body::Snapshot(_) => "snapshot",
+            ModelMessageBody::Vote { .. } => "vote",
+            ModelMessageBody::VoteReply { .. } => "vote_reply",
+            ModelMessageBody::Append { .. } => "append",
+            ModelMessageBody::AppendReply { .. } => "append_reply",
+            ModelMessageBody::Snapshot(_) => "snapshot",
         };
-        self.write(to).receive(NODES[from], &message.id, kind, message.term);
+        self.tracer(to).receive(NODES[from], &message.id, kind, message.term);
         if message.term > self.nodes[to].term {
-            self.take_term(to, message.term);
+            self.adopt_term(to, message.term);
         }
         match message.body {
-            Body::Vote { last } => self.on_vote(to, from, message.term, last),
-            Body::VoteReply { ok } => self.on_vote_reply(to, from, message.term, ok),
-            Body::Append { prev, items, commit, round } => {
+            ModelMessageBody::Vote { last } => self.on_vote(to, from, message.term, last),
+            ModelMessageBody::VoteReply { ok } => self.on_vote_reply(to, from, message.term, ok),
+            ModelMessageBody::Append { prev, items, commit, round } => {
                 self.on_append(to, (from, message.term), prev, &items, (commit, round))
             }
-            Body::AppendReply { ok, matched, round } => {
+            ModelMessageBody::AppendReply { ok, matched, round } => {
                 self.on_append_reply(to, (from, message.term), ok, matched, round)
             }
-            Body::Snapshot(snapshot) => self.on_snapshot(to, (from, message.term), *snapshot),
+            ModelMessageBody::Snapshot(snapshot) => {
+                self.on_snapshot(to, (from, message.term), *snapshot)
+            }
         }
     }
 
-    fn crash(&mut self, place: usize) {
-        self.nodes[place].is_up = false;
+    fn crash(&mut self, node_id: usize) {
+        self.nodes[node_id].is_up = false;
     }
 
-    fn restart(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
+    fn restart(&mut self, node_id: usize) {
+        let node = &mut self.nodes[node_id];
         if node.is_up {
             return;
         }
         node.is_up = true;
-        if matches!(self.bug, Bug::VoteNotDurable | Bug::TermNotDurable) {
-            (node.term, node.vote) = node.kept;
+        if matches!(self.bug, ModelBug::VoteNotDurable | ModelBug::TermNotDurable) {
+            (node.term, node.vote) = node.persisted;
         }
-        let lost = u64::from(self.bug == Bug::FsyncedIsLost);
+        let lost = u64::from(self.bug == ModelBug::FsyncedIsLost);
         // Entries that were not fsynced may still survive the crash.
-        let kept = self.chance.random_range(
-            node.synced.saturating_sub(lost).max(node.base.0)..=node.last().0.max(node.base.0),
+        let kept = self.rng.random_range(
+            node.synced.saturating_sub(lost).max(node.base.0)
+                ..=node.last_index_and_term().0.max(node.base.0),
         );
         node.log.truncate(usize::try_from(kept - node.base.0).expect("small numbers"));
         node.synced = kept;
         (node.commit, node.applied) = (node.base.0, node.base.0);
-        (node.state, node.done) = (node.snapshot.state, node.snapshot.done.clone());
-        (node.role, node.stuck) = (Role::Follower, None);
-        node.asks.clear();
+        (node.state, node.applied_requests) =
+            (node.snapshot.state, node.snapshot.applied_requests.clone());
+        (node.role, node.stale_config) = (ModelRole::Follower, None);
+        node.pending_requests.clear();
         node.reads.clear();
-        self.begin(place);
-        let (term, last) = (self.nodes[place].term, self.nodes[place].last());
-        self.write(place).role("follower", term, last);
+        self.trace_start(node_id);
+        let (term, last) = (self.nodes[node_id].term, self.nodes[node_id].last_index_and_term());
+        self.tracer(node_id).role("follower", term, last);
     }
 }

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::trace::raft::log::extend;
+use crate::trace::raft::log::extend_hash;
 
 /// The election timeout of every node.
 pub(crate) const ELECTION_MS: u64 = 150;
 
 /// A Raft log entry with a symbolic command.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Item {
+pub(crate) struct TestLogEntry {
     pub(crate) term: u64,
     /// Command name. `noop` and names that start with `config` denote those entry types.
     pub(crate) command: String,
@@ -17,7 +17,7 @@ pub(crate) struct Item {
 
 /// Builder for the trace text of one Raft node.
 #[derive(Debug, Clone)]
-pub(crate) struct Writer {
+pub(crate) struct RaftTraceBuilder {
     pub(crate) node: String,
     pub(crate) member: String,
     pub(crate) incarnation: u64,
@@ -30,11 +30,11 @@ pub(crate) struct Writer {
 
 /// Recovered state with which an incarnation starts.
 #[derive(Debug, Clone)]
-pub(crate) struct Begin<'a> {
+pub(crate) struct IncarnationStart<'a> {
     pub(crate) term: u64,
     pub(crate) vote: Option<&'a str>,
     pub(crate) base: (u64, u64),
-    pub(crate) log: &'a [Item],
+    pub(crate) log: &'a [TestLogEntry],
     pub(crate) commit: u64,
     pub(crate) applied: u64,
     pub(crate) state: u64,
@@ -52,16 +52,16 @@ pub(crate) fn digest(command: &str) -> u64 {
 
 /// Returns the state hash after applying `command` at `index`.
 pub(crate) fn next_state(state: u64, index: u64, command: &str, effect: bool) -> u64 {
-    extend(state, index, digest(command) ^ u64::from(effect))
+    extend_hash(state, index, digest(command) ^ u64::from(effect))
 }
 
 fn hex(hash: u64) -> String {
     format!("{hash:016x}")
 }
 
-impl Writer {
-    pub(crate) fn new(node: &str) -> Writer {
-        Writer {
+impl RaftTraceBuilder {
+    pub(crate) fn new(node: &str) -> RaftTraceBuilder {
+        RaftTraceBuilder {
             node: node.to_owned(),
             member: node.to_owned(),
             incarnation: 0,
@@ -73,20 +73,20 @@ impl Writer {
     }
 
     /// Starts an incarnation: writes `raft_start`, the replayed log entries and their fsync.
-    pub(crate) fn begin(&mut self, begin: &Begin<'_>) {
+    pub(crate) fn start_incarnation(&mut self, start: &IncarnationStart<'_>) {
         (self.incarnation, self.seq) = (self.incarnation + 1, 0);
-        let last = begin.base.0 + begin.log.len() as u64;
-        let last_term = begin.log.last().map_or(begin.base.1, |item| item.term);
-        self.line(
+        let last = start.base.0 + start.log.len() as u64;
+        let last_term = start.log.last().map_or(start.base.1, |item| item.term);
+        self.write_line(
             "raft_start",
             json!({
-                "member": self.member, "term": begin.term, "vote": begin.vote, "base": [begin.base.0, begin.base.1], "last": [last, last_term],
-                "commit": begin.commit, "applied": begin.applied, "state_hash": hex(begin.state), "members": begin.voters,
-                "voters": begin.voters, "voters_old": begin.voters_old, "learners": [], "reads": begin.reads, "sessions": true,
+                "member": self.member, "term": start.term, "vote": start.vote, "base": [start.base.0, start.base.1], "last": [last, last_term],
+                "commit": start.commit, "applied": start.applied, "state_hash": hex(start.state), "members": start.voters,
+                "voters": start.voters, "voters_old": start.voters_old, "learners": [], "reads": start.reads, "sessions": true,
                 "election_ms": ELECTION_MS, "heartbeat_ms": 30, "snapshot_every": 1000, "mono_offset_ns": 0,
             }),
         );
-        for (index, item) in (begin.base.0 + 1..).zip(begin.log) {
+        for (index, item) in (start.base.0 + 1..).zip(start.log) {
             self.append(index, item, true);
         }
         if last > 0 {
@@ -94,7 +94,7 @@ impl Writer {
         }
     }
 
-    pub(crate) fn append(&mut self, index: u64, item: &Item, replayed: bool) {
+    pub(crate) fn append(&mut self, index: u64, item: &TestLogEntry, replayed: bool) {
         let entry = match item.command.as_str() {
             "noop" => "noop",
             command if command.starts_with("config") => "config",
@@ -104,7 +104,7 @@ impl Writer {
         if replayed {
             fields["replayed"] = json!(true);
         }
-        self.line("append", fields);
+        self.write_line("append", fields);
     }
 
     pub(crate) fn fsync(&mut self, upto: u64, term_at: u64, replayed: bool) {
@@ -112,42 +112,42 @@ impl Writer {
         if replayed {
             fields["replayed"] = json!(true);
         }
-        self.line("fsync", fields);
+        self.write_line("fsync", fields);
     }
 
-    pub(crate) fn hard(&mut self, term: u64, vote: Option<&str>) {
-        self.line("hard", json!({"term": term, "vote": vote}));
+    pub(crate) fn hard_state(&mut self, term: u64, vote: Option<&str>) {
+        self.write_line("hard", json!({"term": term, "vote": vote}));
     }
 
     pub(crate) fn role(&mut self, role: &str, term: u64, last: (u64, u64)) {
-        self.line("role", json!({"role": role, "term": term, "last": [last.0, last.1]}));
+        self.write_line("role", json!({"role": role, "term": term, "last": [last.0, last.1]}));
     }
 
     pub(crate) fn truncate(&mut self, from: u64, term: u64) {
-        self.line("truncate", json!({"from": from, "term": term}));
+        self.write_line("truncate", json!({"from": from, "term": term}));
     }
 
     pub(crate) fn commit(&mut self, to: u64, term_at: u64, by: &str, term: u64) {
-        self.line("commit", json!({"to": to, "term_at": term_at, "by": by, "term": term}));
+        self.write_line("commit", json!({"to": to, "term_at": term_at, "by": by, "term": term}));
     }
 
     /// Writes an `apply` event. `request_id` is the client and sequence number within session 1.
     pub(crate) fn apply(
         &mut self,
         index: u64,
-        item: &Item,
+        item: &TestLogEntry,
         state: u64,
-        asked: Option<(&str, u64)>,
+        request_id: Option<(&str, u64)>,
         effect: bool,
     ) {
         let mut fields = json!({"index": index, "term_at": item.term, "digest": hex(digest(&item.command)), "state_hash": hex(state)});
-        if let Some((client, sequence)) = asked {
+        if let Some((client, sequence)) = request_id {
             fields["client"] = json!(client);
             fields["sequence"] = json!(sequence);
             fields["session"] = json!(1);
             fields["effect"] = json!(effect);
         }
-        self.line("apply", fields);
+        self.write_line("apply", fields);
     }
 
     pub(crate) fn snapshot(&mut self, kind: &str, index: u64, term_at: u64, state: u64) {
@@ -155,7 +155,7 @@ impl Writer {
         if kind == "snap_install" {
             fields["from"] = json!("n1");
         }
-        self.line(kind, fields);
+        self.write_line(kind, fields);
     }
 
     pub(crate) fn config(
@@ -166,29 +166,29 @@ impl Writer {
         stage: &str,
     ) {
         let fields = json!({"index": index, "voters": voters, "voters_old": voters_old, "learners": [], "stage": stage});
-        self.line("config", fields);
+        self.write_line("config", fields);
     }
 
     pub(crate) fn ack(
         &mut self,
         index: u64,
-        item: &Item,
-        asked: Option<(&str, u64)>,
+        item: &TestLogEntry,
+        request_id: Option<(&str, u64)>,
         outcome: &str,
         f: &str,
     ) {
         let fields = json!({
-            "client": asked.map(|asked| asked.0), "sequence": asked.map(|asked| asked.1), "session": asked.map(|_| 1), "index": index,
+            "client": request_id.map(|request_id| request_id.0), "sequence": request_id.map(|request_id| request_id.1), "session": request_id.map(|_| 1), "index": index,
             "term_at": item.term, "digest": hex(digest(&item.command)), "outcome": outcome, "f": f,
         });
-        self.line("ack", fields);
+        self.write_line("ack", fields);
     }
 
     pub(crate) fn read(&mut self, index: u64, applied: u64, basis: &str, begun_ns: u64, term: u64) {
         let fields = json!({
             "client": "c9", "sequence": 1, "key": "k", "index": index, "applied": applied, "basis": basis, "begun_ns": begun_ns, "term": term,
         });
-        self.line("read", fields);
+        self.write_line("read", fields);
     }
 
     /// Writes a `send` event and returns the message id, which includes the Lamport timestamp.
@@ -198,20 +198,20 @@ impl Writer {
         if let Some(ok) = ok {
             fields["ok"] = json!(ok);
         }
-        self.line("send", fields);
+        self.write_line("send", fields);
         id
     }
 
     pub(crate) fn receive(&mut self, from: &str, id: &str, message: &str, term: u64) {
-        self.line("receive", json!({"from": from, "id": id, "m": message, "term": term}));
+        self.write_line("receive", json!({"from": from, "id": id, "m": message, "term": term}));
     }
 
     pub(crate) fn health(&mut self, commit: u64, messages: u64, appends: u64) {
         let fields = json!({"commit": commit, "applied": commit, "term": 1, "role": "follower", "messages": messages, "appends": appends});
-        self.line("health", fields);
+        self.write_line("health", fields);
     }
 
-    fn line(&mut self, kind: &str, fields: Value) {
+    fn write_line(&mut self, kind: &str, fields: Value) {
         let mut line = json!({
             "node": self.node, "incarnation": self.incarnation, "seq": self.seq, "mono_ns": self.mono_ns, "lamport": self.stamp, "kind": kind,
         });

@@ -5,18 +5,23 @@ use std::path::Path;
 use maud::{Markup, html};
 use squall_checker::sorting::LightSort as _;
 
-use super::{MAIN, OUTAGES, Report, describe, law, moved_sentence, percent, sentence, values};
-use super::{heat, pictures};
-use crate::campaign::compare::{Beside, Cell, Relation, after_write, some_of};
-use crate::report::Card;
-use crate::report::links::of_run;
-use crate::report::page::{Kind, cells, frame, sentence as sentence_of, table};
-use crate::report::words::{plural, shown};
-use crate::results::RunFolder;
-use crate::statistics::rate_at_most;
+use super::{
+    ComparisonReport, MAIN_COLUMNS, OUTAGE_COLUMNS, describe_key_movement, describe_scaling_fit,
+    display_name, format_percent, format_values, recommendation_sentence,
+};
+use super::{charts, heat_map};
+use crate::campaign::compare::{
+    ComparisonCell, MetricComparison, PredictionKind, quorum_availability, visibility_curve,
+};
+use crate::report::RunCard;
+use crate::report::formatting::{escape_text, plural};
+use crate::report::links::run_links;
+use crate::report::page::{PageKind, html_table, render_document, text_cells, to_sentence};
+use crate::results::RunDirectory;
+use crate::statistics::rate_upper_bound;
 
 /// The equivalents of N, R and W in other stores. docs/compare.md has the same table.
-const ELSEWHERE: [[&str; 4]; 3] = [
+const OTHER_STORES: [[&str; 4]; 3] = [
     [
         "Cassandra, ScyllaDB",
         "replication factor of the keyspace",
@@ -42,49 +47,55 @@ const ELSEWHERE: [[&str; 4]; 3] = [
 const CURVES_MAX: usize = 6;
 
 /// Renders the complete HTML page.
-pub(crate) fn page(report: &Report<'_>) -> String {
-    let all = &report.played.cells;
+pub(crate) fn render_html(report: &ComparisonReport<'_>) -> String {
+    let all_cells = &report.results.cells;
     let sections = [
-        ("Quorum sizes R and W", "quorums", quorums(all)),
-        ("Measurements", "measured", measured(report)),
-        ("Latency versus staleness", "staleness", staleness(all)),
-        ("Stale reads over time", "visibility", visibility(all)),
-        ("Availability during the fault phase", "availability", availability(all)),
-        ("Predictions versus measurements", "theory", theory(report)),
-        ("Trade-offs of each setting", "tradeoffs", tradeoffs(all)),
-        ("Scaling with clients", "clients", scaling(report)),
+        ("Quorum sizes R and W", "quorums", quorums_section(all_cells)),
+        ("Measurements", "measured", measurements_section(report)),
+        ("Latency versus staleness", "staleness", staleness_section(all_cells)),
+        ("Stale reads over time", "visibility", visibility_section(all_cells)),
+        ("Availability during the fault phase", "availability", availability_section(all_cells)),
+        ("Predictions versus measurements", "theory", theory_section(report)),
+        ("Trade-offs of each setting", "tradeoffs", tradeoffs_section(all_cells)),
+        ("Scaling with clients", "clients", scaling_section(report)),
         (
             "Adding and removing nodes",
             "nodes",
-            report.moved.map(|it| html! { p { (moved_sentence(it)) "." } }).unwrap_or_default(),
+            report
+                .key_movement
+                .map(|it| html! { p { (describe_key_movement(it)) "." } })
+                .unwrap_or_default(),
         ),
     ];
     let sections: Vec<_> = sections.into_iter().filter(|(.., body)| !body.0.is_empty()).collect();
     let body = html! {
         main {
-            p.crumb { b { "squall" } span { "compare" } span { (report.how) } }
-            (head(report))
+            p.crumb { b { "squall" } span { "compare" } span { (report.method) } }
+            (headline(report))
             @if let Some(warning) = report.debug_warning() { p.note { (warning) } }
             nav { @for (title, id, _) in &sections { a href=(format!("#{id}")) { (title) } } }
             @for (title, id, body) in &sections { section id=(id) { h2 { (title) } (body) } }
             p.note { "The same data is in compare.csv and compare.json, in the directory of this page." }
         }
     };
-    frame("squall compare", Kind::Still, &body)
+    render_document("squall compare", PageKind::Static, &body)
 }
 
-fn head(report: &Report<'_>) -> Markup {
-    let choice = report.choice;
-    let word = choice.setting.as_deref().map_or("No setting can be recommended".into(), shown);
-    let token = if choice.setting.is_some() { "good" } else { "bad" };
+fn headline(report: &ComparisonReport<'_>) -> Markup {
+    let recommendation = report.recommendation;
+    let title = recommendation
+        .setting
+        .as_deref()
+        .map_or("No setting can be recommended".into(), escape_text);
+    let css_class = if recommendation.setting.is_some() { "good" } else { "bad" };
     html! {
-        h1 { span class=(token) { (word) } b { (sentence(choice)) "." } }
-        @if choice.setting.is_some() {
+        h1 { span class=(css_class) { (title) } b { (recommendation_sentence(recommendation)) "." } }
+        @if recommendation.setting.is_some() {
             p.lead {
-                @let most = rate_at_most(0, choice.runs);
-                "No violation in " (plural(choice.runs.into(), "run"))
-                @if most < 0.5 {
-                    ": with 95 % confidence, fewer than " (percent(Some(most), 0))
+                @let rate_bound = rate_upper_bound(0, recommendation.runs);
+                "No violation in " (plural(recommendation.runs.into(), "run"))
+                @if rate_bound < 0.5 {
+                    ": with 95 % confidence, fewer than " (format_percent(Some(rate_bound), 0))
                     " of such runs have a violation."
                 } @else { ". Detecting a rare violation takes more runs: increase `--repetitions`." }
             }
@@ -92,38 +103,39 @@ fn head(report: &Report<'_>) -> Markup {
     }
 }
 
-fn name(cell: &Cell) -> [Markup; 2] {
-    cells([shown(&cell.setting), shown(&cell.faults)])
+fn name_columns(cell: &ComparisonCell) -> [Markup; 2] {
+    text_cells([escape_text(&cell.setting), escape_text(&cell.faults)])
 }
 
-fn outages(report: &Report<'_>) -> Markup {
-    let [a, b, c, d] = OUTAGES.map(|(title, _)| title);
-    let row = |cell: &Cell| {
-        let [setting, faults] = name(cell);
-        let [a, b, c, d] = OUTAGES.map(|(_, value)| html! { (value(cell)) });
+fn outage_table(report: &ComparisonReport<'_>) -> Markup {
+    let [a, b, c, d] = OUTAGE_COLUMNS.map(|(title, _)| title);
+    let row = |cell: &ComparisonCell| {
+        let [setting, faults] = name_columns(cell);
+        let [a, b, c, d] = OUTAGE_COLUMNS.map(|(_, value)| html! { (value(cell)) });
         ([setting, faults, a, b, c, d], false)
     };
     html! {
-        (table(["setting", "faults", a, b, c, d], report.played.cells.iter().map(row)))
+        (html_table(["setting", "faults", a, b, c, d], report.results.cells.iter().map(row)))
         p.note { "outage: the longest time without a response, in ms. available: the share of the time \
              without an outage." }
     }
 }
 
-fn measured(report: &Report<'_>) -> Markup {
-    let titles = ["setting", "faults"].into_iter().chain(MAIN.iter().map(|(title, _)| *title));
-    let titles: [&str; 10] = std::array::from_fn(|place| titles.clone().nth(place).unwrap_or(""));
-    let row = |cell: &Cell| {
-        let [setting, faults] = name(cell);
-        let is_chosen = report.choice.setting.as_deref() == Some(cell.setting.as_str());
+fn measurements_section(report: &ComparisonReport<'_>) -> Markup {
+    let titles =
+        ["setting", "faults"].into_iter().chain(MAIN_COLUMNS.iter().map(|(title, _)| *title));
+    let titles: [&str; 10] = std::array::from_fn(|index| titles.clone().nth(index).unwrap_or(""));
+    let row = |cell: &ComparisonCell| {
+        let [setting, faults] = name_columns(cell);
+        let is_chosen = report.recommendation.setting.as_deref() == Some(cell.setting.as_str());
         let setting = html! { @if is_chosen { b { "✓ " (setting) } } @else { (setting) } };
-        let values = MAIN.map(|(_, value)| html! { (value(cell)) });
+        let values = MAIN_COLUMNS.map(|(_, value)| html! { (value(cell)) });
         let mut row = [setting, faults].into_iter().chain(values);
         let row = std::array::from_fn(|_| row.next().unwrap_or_default());
-        (row, cell.parts_from_theory())
+        (row, cell.contradicts_theory())
     };
     html! {
-        (table(titles, report.played.cells.iter().map(row)))
+        (html_table(titles, report.results.cells.iter().map(row)))
         p.note {
             "✓ marks the recommended setting. failed: runs that were not linearizable. theory: \
              whether linearizability is expected to hold. stale: the share of reads that \
@@ -132,15 +144,15 @@ fn measured(report: &Report<'_>) -> Markup {
              column to its left. Each latency is the median over all runs. served: the share of \
              scheduled operations that succeeded."
         }
-        (outages(report))
-        @for cell in &report.played.cells {
-            @if let Some(proof) = cell.witness() {
+        (outage_table(report))
+        @for cell in &report.results.cells {
+            @if let Some(witness) = cell.smallest_witness() {
                 p.links {
                     span {
-                        (shown(&cell.setting)) ", " (shown(&cell.faults)) ": "
-                        (happened(cell, &proof.sentence))
+                        (escape_text(&cell.setting)) ", " (escape_text(&cell.faults)) ": "
+                        (describe_violation(cell, &witness.sentence))
                     }
-                    @if let Some(run) = &cell.example { (of_run(report.out, Path::new(run))) }
+                    @if let Some(run) = &cell.example { (run_links(report.out, Path::new(run))) }
                 }
             }
         }
@@ -148,31 +160,31 @@ fn measured(report: &Report<'_>) -> Markup {
 }
 
 /// Returns the summary from the example run's own report, falling back to `witness`.
-fn happened(cell: &Cell, proof: &str) -> String {
-    let run = cell.example.as_ref().map(RunFolder::at);
-    let card = run.and_then(|run| Card::in_folder(&run));
-    card.map_or_else(|| sentence_of(&shown(proof)), |card| shown(&card.sentence))
+fn describe_violation(cell: &ComparisonCell, witness: &str) -> String {
+    let run = cell.example.as_ref().map(RunDirectory::from_path);
+    let card = run.and_then(|run| RunCard::from_run_dir(&run));
+    card.map_or_else(|| to_sentence(&escape_text(witness)), |card| escape_text(&card.sentence))
 }
 
-fn quorums(all: &[Cell]) -> Markup {
-    let maps = heat::maps(all);
+fn quorums_section(all_cells: &[ComparisonCell]) -> Markup {
+    let maps = heat_map::draw_heat_maps(all_cells);
     html! {
-        @for (name, map) in &maps { h3 { (name) } div.panel { (map.markup()) } }
+        @for (name, map) in &maps { h3 { (name) } div.panel { (map.to_inline_svg()) } }
         @if !maps.is_empty() {
             p.note { "The thick line separates the settings that are linearizable in theory from the \
                  others. Each cell shows the p99 latency of reads / writes." }
-            (elsewhere())
+            (other_stores_table())
         }
     }
 }
 
 /// Renders the table of equivalent settings in other stores, with the limits of the comparison.
-fn elsewhere() -> Markup {
-    let rows = ELSEWHERE.iter().map(|row| (cells(row.map(str::to_owned)), false));
+fn other_stores_table() -> Markup {
+    let rows = OTHER_STORES.iter().map(|row| (text_cells(row.map(str::to_owned)), false));
     html! {
         details open {
             summary { "Do these results apply to other stores?" }
-            (table(["store", "N", "Quorum sizes R and W", "linearizable if R + W > N?"], rows))
+            (html_table(["store", "N", "Quorum sizes R and W", "linearizable if R + W > N?"], rows))
             p.note {
                 "These results are for Squall's built-in quorum store, which orders writes by \
                  version number and queries a majority of replicas before each write to choose \
@@ -184,21 +196,24 @@ fn elsewhere() -> Markup {
     }
 }
 
-fn staleness(all: &[Cell]) -> Markup {
-    let mut storms: Vec<&str> = Vec::new();
-    for cell in all {
-        if !storms.contains(&cell.faults.as_str()) {
-            storms.push(&cell.faults);
+fn staleness_section(all_cells: &[ComparisonCell]) -> Markup {
+    let mut profiles: Vec<&str> = Vec::new();
+    for cell in all_cells {
+        if !profiles.contains(&cell.faults.as_str()) {
+            profiles.push(&cell.faults);
         }
     }
-    let of = |storm: &str| all.iter().filter(|cell| cell.faults == storm).collect::<Vec<_>>();
-    let drawn = storms.iter().filter_map(|storm| Some((storm, pictures::pareto(&of(storm))?)));
-    let drawn: Vec<_> = drawn.collect();
+    let cells_for =
+        |profile: &str| all_cells.iter().filter(|cell| cell.faults == profile).collect::<Vec<_>>();
+    let charts = profiles
+        .iter()
+        .filter_map(|profile| Some((profile, charts::draw_pareto_chart(&cells_for(profile))?)));
+    let charts: Vec<_> = charts.collect();
     html! {
-        @if !drawn.is_empty() {
+        @if !charts.is_empty() {
             div.curves {
-                @for (storm, drawing) in &drawn {
-                    figure.panel { figcaption { "faults: " (shown(storm)) } (drawing.markup()) }
+                @for (profile, drawing) in &charts {
+                    figure.panel { figcaption { "faults: " (escape_text(profile)) } (drawing.to_inline_svg()) }
                 }
             }
             ul.legend {
@@ -212,10 +227,14 @@ fn staleness(all: &[Cell]) -> Markup {
     }
 }
 
-fn visibility(all: &[Cell]) -> Markup {
-    let mut stale: Vec<&Cell> = all.iter().filter(|cell| cell.stale() > Some(0.0)).collect();
+fn visibility_section(all_cells: &[ComparisonCell]) -> Markup {
+    let mut stale: Vec<&ComparisonCell> =
+        all_cells.iter().filter(|cell| cell.stale_read_share() > Some(0.0)).collect();
     stale.light_sort_by(|one, other| {
-        other.stale().partial_cmp(&one.stale()).unwrap_or(std::cmp::Ordering::Equal)
+        other
+            .stale_read_share()
+            .partial_cmp(&one.stale_read_share())
+            .unwrap_or(std::cmp::Ordering::Equal)
     });
     let rest = stale.len().saturating_sub(CURVES_MAX);
     html! {
@@ -223,8 +242,8 @@ fn visibility(all: &[Cell]) -> Markup {
             div.curves {
                 @for cell in stale.iter().take(CURVES_MAX) {
                     figure.panel {
-                        figcaption { (shown(&cell.setting)) ", " (shown(&cell.faults)) }
-                        (pictures::visibility(cell, &after_write(cell)).markup())
+                        figcaption { (escape_text(&cell.setting)) ", " (escape_text(&cell.faults)) }
+                        (charts::draw_visibility_chart(cell, &visibility_curve(cell)).to_inline_svg())
                     }
                 }
             }
@@ -239,27 +258,27 @@ fn visibility(all: &[Cell]) -> Markup {
     }
 }
 
-fn availability(all: &[Cell]) -> Markup {
+fn availability_section(all_cells: &[ComparisonCell]) -> Markup {
     html! {
-        @if let Some(drawing) = pictures::availability(all) {
-            div.panel { (drawing.markup()) }
+        @if let Some(drawing) = charts::draw_availability_chart(all_cells) {
+            div.panel { (drawing.to_inline_svg()) }
             p.note { "Successful operations in the first run of each setting, with reads above the \
                  line and writes below it. A full bar means that all scheduled operations \
                  succeeded. Shading marks the times when a fault was active." }
-            (sides(all))
+            (availability_table(all_cells))
         }
     }
 }
 
 /// Renders the table of availability by phase and by side of a fault.
-fn sides(all: &[Cell]) -> Markup {
+fn availability_table(all_cells: &[ComparisonCell]) -> Markup {
     let mut kinds: Vec<&str> = Vec::new();
-    for share in all.iter().flat_map(|cell| &cell.runs).flat_map(|run| &run.shares) {
+    for share in all_cells.iter().flat_map(|cell| &cell.runs).flat_map(|run| &run.shares) {
         if !kinds.contains(&share.of.as_str()) {
             kinds.push(&share.of);
         }
     }
-    let of = |cell: &Cell, kind: &str| {
+    let success_share = |cell: &ComparisonCell, kind: &str| {
         let shares = cell.runs.iter().flat_map(|run| &run.shares).filter(|it| it.of == kind);
         let (ok, due) = shares.fold((0.0, 0.0), |(ok, due), it| (ok + it.ok as f64, due + it.due));
         (due > 0.0).then(|| f64::min(ok / due, 1.0))
@@ -267,12 +286,12 @@ fn sides(all: &[Cell]) -> Markup {
     html! {
         div.panel {
             table {
-                thead { tr { th { "setting" } th { "faults" } @for kind in &kinds { th { (describe(kind)) } } } }
+                thead { tr { th { "setting" } th { "faults" } @for kind in &kinds { th { (display_name(kind)) } } } }
                 tbody {
-                    @for cell in all {
+                    @for cell in all_cells {
                         tr {
-                            @for text in name(cell) { td { (text) } }
-                            @for kind in &kinds { td { (percent(of(cell, kind), 0)) } }
+                            @for text in name_columns(cell) { td { (text) } }
+                            @for kind in &kinds { td { (format_percent(success_share(cell, kind), 0)) } }
                         }
                     }
                 }
@@ -281,64 +300,70 @@ fn sides(all: &[Cell]) -> Markup {
     }
 }
 
-fn theory(report: &Report<'_>) -> Markup {
-    let all = report.played.cells.iter().zip(report.beside);
-    let rows: Vec<_> =
-        all.flat_map(|(cell, beside)| beside.iter().map(move |it| (cell, it))).collect();
-    let marked: Vec<_> = rows.iter().filter(|(_, figure)| figure.parts).copied().collect();
+fn theory_section(report: &ComparisonReport<'_>) -> Markup {
+    let all_cells = report.results.cells.iter().zip(report.comparisons);
+    let rows: Vec<_> = all_cells
+        .flat_map(|(cell, comparisons)| comparisons.iter().map(move |it| (cell, it)))
+        .collect();
+    let marked: Vec<_> = rows.iter().filter(|(_, comparison)| comparison.parts).copied().collect();
     html! {
         @if marked.is_empty() {
             p { "All " (rows.len()) " measurements match their predictions, allowing for random variation." }
         } @else {
-            (figures(&marked))
+            (comparison_table(&marked))
             p.note { "≠ marks a difference that is too large to be random: the store or a fault does \
                  not behave as the theory assumes, or the theory is wrong." }
         }
         @if !rows.is_empty() {
-            details { summary { "All " (rows.len()) " measurements with their predictions" } (figures(&rows)) }
+            details { summary { "All " (rows.len()) " measurements with their predictions" } (comparison_table(&rows)) }
         }
     }
 }
 
-fn figures(rows: &[(&Cell, &Beside)]) -> Markup {
-    let row = |(cell, figure): &(&Cell, &Beside)| {
-        let [setting, faults] = name(cell);
-        let (measured, predicted) = values(figure);
-        let relation = match figure.relation {
-            Relation::AtMost => "at most ",
-            Relation::About => "about ",
+fn comparison_table(rows: &[(&ComparisonCell, &MetricComparison)]) -> Markup {
+    let row = |(cell, comparison): &(&ComparisonCell, &MetricComparison)| {
+        let [setting, faults] = name_columns(cell);
+        let (measured, predicted) = format_values(comparison);
+        let relation = match comparison.relation {
+            PredictionKind::AtMost => "at most ",
+            PredictionKind::About => "about ",
         };
-        let mark = if figure.parts { "≠" } else { "" };
+        let mark = if comparison.parts { "≠" } else { "" };
         let texts = [
-            describe(figure.what).to_owned(),
+            display_name(comparison.what).to_owned(),
             measured,
             format!("{relation}{predicted}"),
             mark.into(),
         ];
-        let [what, measured, predicted, mark] = cells(texts);
-        ([setting, faults, what, measured, predicted, mark], figure.parts)
+        let [what, measured, predicted, mark] = text_cells(texts);
+        ([setting, faults, what, measured, predicted, mark], comparison.parts)
     };
-    table(["setting", "faults", "metric", "measured", "predicted", ""], rows.iter().map(row))
+    html_table(["setting", "faults", "metric", "measured", "predicted", ""], rows.iter().map(row))
 }
 
-fn tradeoffs(all: &[Cell]) -> Markup {
-    let mut settings: Vec<&Cell> = all.iter().collect();
+fn tradeoffs_section(all_cells: &[ComparisonCell]) -> Markup {
+    let mut settings: Vec<&ComparisonCell> = all_cells.iter().collect();
     settings.dedup_by(|one, other| one.setting == other.setting);
-    let row = |cell: &&Cell| {
+    let row = |cell: &&ComparisonCell| {
         let theory = &cell.theory;
         let (partition, otherwise) = theory.pacelc().unwrap_or(("unknown", "unknown"));
         let waits = theory.waits;
         // Assumes that each replica is up 99 % of the time.
-        let of = |needed| percent(Some(some_of(needed, waits.replicas, 0.99)), 3);
+        let format_availability =
+            |needed| format_percent(Some(quorum_availability(needed, waits.replicas, 0.99)), 3);
         let texts = [
-            shown(&cell.setting),
+            escape_text(&cell.setting),
             partition.into(),
             otherwise.into(),
             format!("{} / {}", theory.reads_survive, theory.writes_survive),
             theory.disks_survive.to_string(),
-            format!("{} / {}", of(waits.read), of(waits.write.max(waits.versions))),
+            format!(
+                "{} / {}",
+                format_availability(waits.read),
+                format_availability(waits.write.max(waits.versions))
+            ),
         ];
-        (cells(texts), false)
+        (text_cells(texts), false)
     };
     let titles = [
         "setting",
@@ -349,7 +374,7 @@ fn tradeoffs(all: &[Cell]) -> Markup {
         "availability if each replica is up 99 % of the time",
     ];
     html! {
-        (table(titles, settings.iter().map(row)))
+        (html_table(titles, settings.iter().map(row)))
         p.note { "PACELC: during a partition, a store gives up availability or consistency; otherwise \
              it gives up latency or consistency. The other columns show how many nodes can be \
              down while operations still succeed, and how many disks can be lost without losing \
@@ -357,21 +382,21 @@ fn tradeoffs(all: &[Cell]) -> Markup {
     }
 }
 
-fn scaling(report: &Report<'_>) -> Markup {
+fn scaling_section(report: &ComparisonReport<'_>) -> Markup {
     html! {
-        @for scaling in &report.played.scaling {
-            h3 { (shown(&scaling.setting)) }
-            (table(
+        @for scaling in &report.results.scaling {
+            h3 { (escape_text(&scaling.setting)) }
+            (html_table(
                 ["clients", "ops/s", "USL", "Amdahl", "Gustafson"],
-                scaling.loads().into_iter().filter_map(|clients| {
-                    let measured = scaling.with(clients)?.0.median;
-                    let laws = scaling.fits.map(|fits| fits.per_second(clients));
-                    let law = |place: usize| super::whole(laws.map(|laws| laws[place]));
-                    let texts = [clients.to_string(), super::whole(Some(measured)), law(0), law(1), law(2)];
-                    Some((cells(texts), false))
+                scaling.client_counts().into_iter().filter_map(|clients| {
+                    let measured = scaling.ranges_for_clients(clients)?.0.median;
+                    let laws = scaling.fits.map(|fits| fits.predict_throughput(clients));
+                    let law = |index: usize| super::format_integer(laws.map(|laws| laws[index]));
+                    let texts = [clients.to_string(), super::format_integer(Some(measured)), law(0), law(1), law(2)];
+                    Some((text_cells(texts), false))
                 }),
             ))
-            p.note { (law(scaling)) "." }
+            p.note { (describe_scaling_fit(scaling)) "." }
         }
     }
 }

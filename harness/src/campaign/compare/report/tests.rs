@@ -1,35 +1,50 @@
 //! Tests of the comparison report's text, CSV and HTML output, using hand-built cells.
 
 use super::*;
-use crate::campaign::compare::samples::{cell, run};
-use crate::campaign::compare::{Guarantee, beside, moved_keys};
+use crate::campaign::compare::samples::{sample_cell, sample_run};
+use crate::campaign::compare::{RequiredGuarantee, compare_with_theory, measure_key_movement};
 
 /// Builds a report from `cells` and renders it with `format`.
-fn said(cells: Vec<Cell>, say: impl Fn(&Report<'_>) -> String) -> String {
-    let played = Played { cells, ..Played::default() };
-    let choice = Choice::of(&played.cells, Guarantee::Linearizable);
-    let beside: Vec<Vec<Beside>> = played.cells.iter().map(beside).collect();
-    let moved = moved_keys(5, 3);
+fn render_report(
+    cells: Vec<ComparisonCell>,
+    format: impl Fn(&ComparisonReport<'_>) -> String,
+) -> String {
+    let played = ComparisonResults { cells, ..ComparisonResults::default() };
+    let choice = Recommendation::from_cells(&played.cells, RequiredGuarantee::Linearizable);
+    let predictions: Vec<Vec<MetricComparison>> =
+        played.cells.iter().map(compare_with_theory).collect();
+    let moved = measure_key_movement(5, 3);
     let (how, out) = ("seed 7", Path::new("."));
-    say(&Report { played: &played, choice: &choice, beside: &beside, moved, how, out })
+    format(&ComparisonReport {
+        results: &played,
+        recommendation: &choice,
+        comparisons: &predictions,
+        key_movement: moved,
+        method: how,
+        out,
+    })
 }
 
-fn cells() -> Vec<Cell> {
-    let runs = |violated, p50_ms| vec![run(Some(violated), p50_ms); 5];
+fn sample_cells() -> Vec<ComparisonCell> {
+    let runs = |violated, p50_ms| vec![sample_run(Some(violated), p50_ms); 5];
     vec![
-        cell("N=3 R=1 W=1", false, runs(true, 0.5)),
-        cell("N=3 R=2 W=2", true, runs(false, 1.0)),
-        cell("N=3 R=3 W=2", true, vec![run(Some(true), 0.7), run(Some(false), 0.7)]),
+        sample_cell("N=3 R=1 W=1", false, runs(true, 0.5)),
+        sample_cell("N=3 R=2 W=2", true, runs(false, 1.0)),
+        sample_cell(
+            "N=3 R=3 W=2",
+            true,
+            vec![sample_run(Some(true), 0.7), sample_run(Some(false), 0.7)],
+        ),
     ]
 }
 
 #[test]
 fn the_text_fits_a_terminal() {
-    let text = said(cells(), super::text);
+    let text = render_report(sample_cells(), super::render_text);
     insta::assert_snapshot!(text);
-    let mut long = cells();
+    let mut long = sample_cells();
     long[0].setting = "raft --read-mode local --nodes 5".into();
-    for text in [text, said(long, super::text)] {
+    for text in [text, render_report(long, super::render_text)] {
         let widest = text.lines().map(|line| line.chars().count()).max();
         assert!(widest <= Some(COLUMNS), "{text}");
     }
@@ -37,17 +52,20 @@ fn the_text_fits_a_terminal() {
 
 #[test]
 fn the_csv_has_as_many_fields_as_titles_and_quotes_what_has_commas() {
-    let text = said(vec![cell("raft, 3 nodes", true, vec![run(Some(false), 1.0)])], csv);
+    let text = render_report(
+        vec![sample_cell("raft, 3 nodes", true, vec![sample_run(Some(false), 1.0)])],
+        render_csv,
+    );
     let (titles, row) = text.trim_end().split_once('\n').expect("two lines");
     let row = row.strip_prefix("\"raft, 3 nodes\",").expect("the name is quoted");
     assert_eq!(row.split(',').count() + 1, titles.split(',').count(), "{text}");
 }
 
 #[test]
-fn the_page_marks_what_parts_and_names_stay_text() {
-    let mut cells = cells();
+fn the_page_marks_disagreements_and_escapes_names() {
+    let mut cells = sample_cells();
     cells[0].setting = "<img src=x onerror=alert(1)>".into();
-    let page = said(cells, page);
+    let page = render_report(cells, render_html);
     assert!(page.contains("≠") && page.contains("N=3 R=2 W=2"), "{page}");
     assert!(!page.contains("<img") && !page.contains(" style="));
 }

@@ -4,33 +4,33 @@
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use super::Waits;
+use super::QuorumSizes;
 
-const TRIES: usize = 2_001;
+const N_SAMPLES: usize = 2_001;
 
 /// Predicts the median read and write latency; each is `None` if its delays were not measured.
 /// `write_backs` is the share of reads that need a write-back. Clients are assumed to have the same
 /// message delays as nodes.
-pub(crate) fn typical_ms(
-    waits: Waits,
+pub(crate) fn predict_median_latency_ms(
+    quorums: QuorumSizes,
     (writes_ms, messages_ms): (&[f64], &[f64]),
     write_backs: f64,
-    chance: &mut ChaCha8Rng,
+    rng: &mut ChaCha8Rng,
 ) -> (Option<f64>, Option<f64>) {
     if messages_ms.is_empty() {
         return (None, None);
     }
     let (mut reads, mut writes) = (Vec::new(), Vec::new());
-    for number in 0..TRIES {
+    for number in 0..N_SAMPLES {
         // The round trip between the client and the coordinator.
-        let client = draw(messages_ms, chance) + draw(messages_ms, chance);
+        let client = sample_delay(messages_ms, rng) + sample_delay(messages_ms, rng);
         let mut round =
-            |there: &[f64], answers| round(waits, (there, messages_ms), answers, chance);
-        let mut read = client + round(messages_ms, waits.read);
+            |there: &[f64], answers| sample_round_ms(quorums, (there, messages_ms), answers, rng);
+        let mut read = client + round(messages_ms, quorums.read);
         if !writes_ms.is_empty() {
-            let write = round(writes_ms, waits.write);
-            writes.push(client + round(messages_ms, waits.versions) + write);
-            if (number as f64) < write_backs * TRIES as f64 {
+            let write = round(writes_ms, quorums.write);
+            writes.push(client + round(messages_ms, quorums.versions) + write);
+            if (number as f64) < write_backs * N_SAMPLES as f64 {
                 read += write;
             }
         }
@@ -39,23 +39,23 @@ pub(crate) fn typical_ms(
     (median(reads), median(writes))
 }
 
-fn draw(delays: &[f64], chance: &mut ChaCha8Rng) -> f64 {
-    delays[chance.random_range(0..delays.len())]
+fn sample_delay(delays: &[f64], rng: &mut ChaCha8Rng) -> f64 {
+    delays[rng.random_range(0..delays.len())]
 }
 
 /// Samples the time until `n_replies` replicas have replied.
-fn round(
-    waits: Waits,
-    (there, back): (&[f64], &[f64]),
-    answers: u32,
-    chance: &mut ChaCha8Rng,
+fn sample_round_ms(
+    quorums: QuorumSizes,
+    (request_ms, reply_ms): (&[f64], &[f64]),
+    n_replies: u32,
+    rng: &mut ChaCha8Rng,
 ) -> f64 {
     // A leader's own reply takes no time.
-    let own = u32::from(waits.leads);
-    let one = |_| draw(there, chance) + draw(back, chance);
-    let mut all: Vec<f64> = (own..waits.replicas).map(one).collect();
-    all.sort_by(f64::total_cmp);
-    answers.checked_sub(own + 1).map_or(0.0, |last| all[last as usize])
+    let own = u32::from(quorums.leads);
+    let round_trip = |_| sample_delay(request_ms, rng) + sample_delay(reply_ms, rng);
+    let mut round_trips: Vec<f64> = (own..quorums.replicas).map(round_trip).collect();
+    round_trips.sort_by(f64::total_cmp);
+    n_replies.checked_sub(own + 1).map_or(0.0, |last| round_trips[last as usize])
 }
 
 fn median(mut times: Vec<f64>) -> Option<f64> {
@@ -66,25 +66,27 @@ fn median(mut times: Vec<f64>) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::campaign::compare::theory::tests::quorum;
+    use crate::campaign::compare::theory::tests::quorum_prediction;
     use crate::seed::generator;
 
     #[test]
     fn more_answers_take_longer() {
         let delays: Vec<f64> = (1..=100).map(f64::from).collect();
         let typical = |r, w| {
-            let waits = quorum(3, r, w, true).waits;
+            let quorums = quorum_prediction(3, r, w, true).waits;
             let delays = (&delays[..], &delays[..]);
-            typical_ms(waits, delays, 0.0, &mut generator(7, "latency"))
+            predict_median_latency_ms(quorums, delays, 0.0, &mut generator(7, "latency"))
         };
         let (one, three) = (typical(1, 1), typical(3, 3));
         assert!(one.0 < three.0 && one.1 < three.1, "{one:?} {three:?}");
         // With constant delays: one client round trip, plus one round for a read and two for a
         // write.
-        let waits = quorum(3, 2, 2, true).waits;
-        let equal = typical_ms(waits, (&[3.0], &[1.0]), 0.0, &mut generator(7, "latency"));
+        let quorums = quorum_prediction(3, 2, 2, true).waits;
+        let equal =
+            predict_median_latency_ms(quorums, (&[3.0], &[1.0]), 0.0, &mut generator(7, "latency"));
         assert_eq!(equal, (Some(4.0), Some(8.0)));
-        let none = typical_ms(waits, (&[3.0], &[]), 0.0, &mut generator(7, "latency"));
+        let none =
+            predict_median_latency_ms(quorums, (&[3.0], &[]), 0.0, &mut generator(7, "latency"));
         assert_eq!(none, (None, None));
     }
 }

@@ -11,16 +11,16 @@ mod uptime;
 
 use serde::Serialize;
 
-pub(crate) use self::latency::typical_ms;
-pub(crate) use self::ring::{Moved, moved_keys};
-pub(crate) use self::scaling::{Fits, POINTS_MIN, Point};
-pub(crate) use self::staleness::{missed_at_most, stale_after};
-pub(crate) use self::uptime::{served, some_of};
+pub(crate) use self::latency::predict_median_latency_ms;
+pub(crate) use self::ring::{KeyMovement, measure_key_movement};
+pub(crate) use self::scaling::{POINTS_MIN, ScalingFits, ScalingPoint};
+pub(crate) use self::staleness::{k_staleness_bound, predict_stale_share};
+pub(crate) use self::uptime::{predict_availability, quorum_availability};
 use crate::systems::{SystemPlan, etcd, quorum, raft};
 
 /// The consistency and fault tolerance that a setting has by design.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct Prediction {
+pub(crate) struct SettingPrediction {
     /// Whether every history is linearizable; `None` if there is no prediction.
     pub(crate) linearizable: Option<bool>,
     /// Whether every read sees the last acknowledged write or a newer one.
@@ -39,12 +39,12 @@ pub(crate) struct Prediction {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) write_back: Option<bool>,
     /// The number of replies that reads and writes wait for.
-    pub(crate) waits: Waits,
+    pub(crate) waits: QuorumSizes,
 }
 
 /// The number of replicas, and of replies that each round of an operation waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub(crate) struct Waits {
+pub(crate) struct QuorumSizes {
     pub(crate) replicas: u32,
     /// Number of replies that a read waits for.
     pub(crate) read: u32,
@@ -57,36 +57,38 @@ pub(crate) struct Waits {
 }
 
 /// Returns the theoretical properties of a system with these settings.
-pub(crate) fn predict(system: &SystemPlan) -> Prediction {
+pub(crate) fn predict(system: &SystemPlan) -> SettingPrediction {
     match system {
-        SystemPlan::Quorum(settings) => of_quorum(settings),
-        SystemPlan::Raft(raft::Settings { nodes, reads, .. }) => {
-            of_majorities(*nodes, *reads != raft::Reads::Local)
+        SystemPlan::Quorum(settings) => predict_quorum(settings),
+        SystemPlan::Raft(raft::RaftSettings { nodes, reads, .. }) => {
+            predict_consensus(*nodes, *reads != raft::ReadModeOption::Local)
         }
-        SystemPlan::Etcd(etcd::Settings { nodes, serializable }) => {
-            of_majorities(*nodes, !serializable)
+        SystemPlan::Etcd(etcd::EtcdSettings { nodes, serializable }) => {
+            predict_consensus(*nodes, !serializable)
         }
         // The protocol of an external store is unknown.
-        SystemPlan::ClusterFile(settings) => {
-            Prediction { linearizable: None, fresh: None, ..of_majorities(settings.nodes, true) }
-        }
+        SystemPlan::ClusterFile(settings) => SettingPrediction {
+            linearizable: None,
+            fresh: None,
+            ..predict_consensus(settings.nodes, true)
+        },
     }
 }
 
-fn of_majorities(nodes: u32, reads_ask: bool) -> Prediction {
+fn predict_consensus(nodes: u32, reads_use_quorum: bool) -> SettingPrediction {
     let nodes = nodes.max(1);
     let minority = (nodes - 1) / 2;
     let majority = nodes / 2 + 1;
-    let read = if reads_ask { majority } else { 1 };
-    Prediction {
-        linearizable: Some(reads_ask),
-        fresh: Some(reads_ask),
+    let read = if reads_use_quorum { majority } else { 1 };
+    SettingPrediction {
+        linearizable: Some(reads_use_quorum),
+        fresh: Some(reads_use_quorum),
         reads_survive: nodes - read,
         writes_survive: minority,
         disks_survive: minority,
         stale_at_most: None,
         write_back: None,
-        waits: Waits { replicas: nodes, read, versions: 0, write: majority, leads: true },
+        waits: QuorumSizes { replicas: nodes, read, versions: 0, write: majority, leads: true },
     }
 }
 
@@ -94,33 +96,39 @@ fn of_majorities(nodes: u32, reads_ask: bool) -> Prediction {
 /// see every acknowledged write if R + W > N, and later writers do if V + W > N. Reads are
 /// monotonic if a returned value is on a quorum, through write-back or because the read waits for
 /// all replicas.
-fn of_quorum(settings: &quorum::Settings) -> Prediction {
-    let quorum::Settings { n, r, w, write_back, versions, .. } = *settings;
+fn predict_quorum(settings: &quorum::QuorumSettings) -> SettingPrediction {
+    let quorum::QuorumSettings { n, r, w, write_back, versions, .. } = *settings;
     let majority = n / 2 + 1;
-    let meets = r + w > n && majority + w > n;
-    let stays = write_back || r.min(majority) == n;
+    let intersects = r + w > n && majority + w > n;
+    let is_monotonic = write_back || r.min(majority) == n;
     let (fresh, linearizable) = match versions {
-        quorum::Versions::Quorum => (Some(meets), Some(meets && stays)),
-        quorum::Versions::CoordinatorLocal => (Some(false), Some(false)),
+        quorum::VersionSchemeOption::Quorum => (Some(intersects), Some(intersects && is_monotonic)),
+        quorum::VersionSchemeOption::CoordinatorLocal => (Some(false), Some(false)),
         // These modes depend on clock skew or are checked against another consistency model.
-        quorum::Versions::WallClock | quorum::Versions::Hlc | quorum::Versions::Vector => {
-            (None, None)
-        }
+        quorum::VersionSchemeOption::WallClock
+        | quorum::VersionSchemeOption::Hlc
+        | quorum::VersionSchemeOption::Vector => (None, None),
     };
-    let asked = if versions == quorum::Versions::Quorum { majority } else { 0 };
-    Prediction {
+    let version_quorum = if versions == quorum::VersionSchemeOption::Quorum { majority } else { 0 };
+    SettingPrediction {
         linearizable,
         fresh,
         reads_survive: n - r,
-        writes_survive: n - w.max(asked),
+        writes_survive: n - w.max(version_quorum),
         disks_survive: w - 1,
-        stale_at_most: Some(choose(n - w, r) / choose(n, r)),
+        stale_at_most: Some(binomial(n - w, r) / binomial(n, r)),
         write_back: Some(write_back),
-        waits: Waits { replicas: n, read: r, versions: asked, write: w, leads: false },
+        waits: QuorumSizes {
+            replicas: n,
+            read: r,
+            versions: version_quorum,
+            write: w,
+            leads: false,
+        },
     }
 }
 
-impl Prediction {
+impl SettingPrediction {
     /// Returns what the setting gives up during a partition, and otherwise (PACELC, Abadi 2012).
     pub(crate) fn pacelc(&self) -> Option<(&'static str, &'static str)> {
         let partition = |is_consistent| if is_consistent { "availability" } else { "consistency" };
@@ -130,7 +138,7 @@ impl Prediction {
 }
 
 /// Returns the binomial coefficient: `n` choose `k`.
-fn choose(n: u32, k: u32) -> f64 {
+fn binomial(n: u32, k: u32) -> f64 {
     if k > n {
         return 0.0;
     }
@@ -141,18 +149,18 @@ fn choose(n: u32, k: u32) -> f64 {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn quorum(n: u32, r: u32, w: u32, write_back: bool) -> Prediction {
-        let mut words = vec!["quorum".to_owned(), "--seed=1".into()];
-        words.extend(
+    pub(crate) fn quorum_prediction(n: u32, r: u32, w: u32, write_back: bool) -> SettingPrediction {
+        let mut args = vec!["quorum".to_owned(), "--seed=1".into()];
+        args.extend(
             [("n", n), ("r", r), ("w", w)].map(|(name, value)| format!("--{name}={value}")),
         );
-        words.extend((!write_back).then(|| "--no-write-back".into()));
-        predict(&crate::options::plan::of_words(&words).expect("a plan").system)
+        args.extend((!write_back).then(|| "--no-write-back".into()));
+        predict(&crate::options::plan::plan_from_args(&args).expect("a plan").system)
     }
 
     #[test]
     fn quorums_must_meet_for_reads_and_for_the_next_writer() {
-        let is = |n, r, w, write_back| quorum(n, r, w, write_back).linearizable;
+        let is = |n, r, w, write_back| quorum_prediction(n, r, w, write_back).linearizable;
         assert_eq!(is(3, 2, 2, true), Some(true));
         assert_eq!(is(3, 2, 2, false), Some(false), "a later read may go back");
         assert_eq!(is(3, 3, 1, true), Some(false), "the next writer may miss the version");
@@ -160,18 +168,22 @@ pub(crate) mod tests {
         assert_eq!(is(3, 1, 1, true), Some(false));
         assert_eq!(is(5, 3, 3, true), Some(true));
         assert_eq!(is(5, 4, 2, true), Some(false));
-        assert_eq!(quorum(3, 2, 2, false).fresh, Some(true), "but it misses no acknowledged write");
+        assert_eq!(
+            quorum_prediction(3, 2, 2, false).fresh,
+            Some(true),
+            "but it misses no acknowledged write"
+        );
     }
 
     /// Checks the prediction against an exhaustive model of the protocol: one write in progress on
     /// N replicas, followed by reads and writes, with every choice of replying replicas.
     #[test]
-    fn the_rule_is_that_of_the_protocol() {
+    fn the_prediction_matches_an_exhaustive_protocol_model() {
         for n in 1..=4 {
             for (r, w) in (1..=n).flat_map(|r| (1..=n).map(move |w| (r, w))) {
                 for write_back in [false, true] {
-                    let broken = protocol::is_broken(n, r, w, write_back);
-                    let predicted = quorum(n, r, w, write_back).linearizable;
+                    let broken = protocol::has_violation(n, r, w, write_back);
+                    let predicted = quorum_prediction(n, r, w, write_back).linearizable;
                     assert_eq!(predicted, Some(!broken), "N={n} R={r} W={w}, {write_back}");
                 }
             }
@@ -185,30 +197,35 @@ pub(crate) mod tests {
             (0..1_u32 << n).filter(move |set| set.count_ones() == size)
         }
 
-        type Replicas = Vec<u32>;
+        type ReplicaVersions = Vec<u32>;
 
         /// Returns the replicas' versions after a write of `version` reached `set`.
-        fn written(replicas: &Replicas, set: u32, version: u32) -> Replicas {
-            let held = |(place, held): (usize, &u32)| {
-                if set >> place & 1 == 1 { version.max(*held) } else { *held }
+        fn after_write(replicas: &ReplicaVersions, set: u32, version: u32) -> ReplicaVersions {
+            let held = |(index, held): (usize, &u32)| {
+                if set >> index & 1 == 1 { version.max(*held) } else { *held }
             };
             replicas.iter().enumerate().map(held).collect()
         }
 
-        fn newest(replicas: &Replicas, set: u32) -> u32 {
-            let asked = replicas.iter().enumerate().filter(|(place, _)| set >> place & 1 == 1);
-            asked.map(|(_, held)| *held).max().unwrap_or(0)
+        fn newest_version(replicas: &ReplicaVersions, set: u32) -> u32 {
+            let queried = replicas.iter().enumerate().filter(|(index, _)| set >> index & 1 == 1);
+            queried.map(|(_, held)| *held).max().unwrap_or(0)
         }
 
         /// Returns every possible result of a read, with the replicas' versions afterwards.
-        fn reads(replicas: &Replicas, r: u32, w: u32, write_back: bool) -> Vec<(u32, Replicas)> {
+        fn read_outcomes(
+            replicas: &ReplicaVersions,
+            r: u32,
+            w: u32,
+            write_back: bool,
+        ) -> Vec<(u32, ReplicaVersions)> {
             let n = replicas.len() as u32;
             let mut after = Vec::new();
             for set in subsets(n, r) {
-                let seen = newest(replicas, set);
+                let seen = newest_version(replicas, set);
                 let holds =
-                    |place: &u32| set >> place & 1 == 1 && replicas[*place as usize] == seen;
-                let holders = (0..n).filter(holds).fold(0_u32, |set, place| set | 1 << place);
+                    |index: &u32| set >> index & 1 == 1 && replicas[*index as usize] == seen;
+                let holders = (0..n).filter(holds).fold(0_u32, |set, index| set | 1 << index);
                 let enough = n - r.min(n / 2 + 1) + 1;
                 if seen == 0 || !write_back || holders.count_ones() >= enough {
                     after.push((seen, replicas.clone()));
@@ -217,7 +234,7 @@ pub(crate) mod tests {
                     after.push((seen, replicas.clone()));
                 } else {
                     let reached = subsets(n, w).filter(|set| set & holders == holders);
-                    after.extend(reached.map(|set| (seen, written(replicas, set, seen))));
+                    after.extend(reached.map(|set| (seen, after_write(replicas, set, seen))));
                 }
             }
             after
@@ -225,31 +242,33 @@ pub(crate) mod tests {
 
         /// Returns whether some execution is not linearizable: a later read or writer misses a
         /// value that was acknowledged or already read.
-        pub(super) fn is_broken(n: u32, r: u32, w: u32, write_back: bool) -> bool {
+        pub(super) fn has_violation(n: u32, r: u32, w: u32, write_back: bool) -> bool {
             let majority = n / 2 + 1;
-            let misses = |replicas: &Replicas, version: u32| {
-                subsets(n, r).chain(subsets(n, majority)).any(|set| newest(replicas, set) < version)
+            let misses = |replicas: &ReplicaVersions, version: u32| {
+                subsets(n, r)
+                    .chain(subsets(n, majority))
+                    .any(|set| newest_version(replicas, set) < version)
             };
             let empty = vec![0; n as usize];
             // Case 1: the write was acknowledged by W replicas.
-            if subsets(n, w).any(|set| misses(&written(&empty, set, 1), 1)) {
+            if subsets(n, w).any(|set| misses(&after_write(&empty, set, 1), 1)) {
                 return true;
             }
             // Case 2: the write is in progress on any set of replicas, and a read observed it.
             (1..1_u32 << n).any(|set| {
-                let seen = reads(&written(&empty, set, 1), r, w, write_back);
+                let seen = read_outcomes(&after_write(&empty, set, 1), r, w, write_back);
                 seen.iter().any(|(version, replicas)| *version == 1 && misses(replicas, 1))
             })
         }
     }
 
     #[test]
-    fn what_is_away_and_what_is_missed_follows_from_the_numbers() {
-        let two = quorum(3, 2, 2, true);
+    fn fault_tolerance_and_staleness_follow_from_the_quorum_sizes() {
+        let two = quorum_prediction(3, 2, 2, true);
         assert_eq!((two.reads_survive, two.writes_survive, two.disks_survive), (1, 1, 1));
         assert_eq!(two.stale_at_most, Some(0.0));
         assert_eq!(two.pacelc(), Some(("availability", "latency")));
-        let one = quorum(3, 1, 1, true);
+        let one = quorum_prediction(3, 1, 1, true);
         assert_eq!((one.reads_survive, one.writes_survive), (2, 1), "a writer asks a majority");
         assert!((one.stale_at_most.unwrap() - 2.0 / 3.0).abs() < 1e-9);
     }

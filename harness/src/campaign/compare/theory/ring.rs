@@ -2,51 +2,52 @@
 //! The ideal is one node's share.
 
 use serde::Serialize;
-use squall_node::members::{Members, Text};
-use squall_node::ring::{Ring, VNODES_DEFAULT};
+use squall_node::members::{MemberTable, SharedStr};
+use squall_node::ring::{HashRing, VNODES_DEFAULT};
 
-const KEYS: usize = 10_000;
+const N_SAMPLE_KEYS: usize = 10_000;
 
 /// The shares of key replicas that move to another node when a node joins or leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct Moved {
+pub(crate) struct KeyMovement {
     /// Number of nodes before the change.
     pub(crate) nodes: u32,
     pub(crate) joins: f64,
     pub(crate) leaves: f64,
 }
 
-impl Moved {
+impl KeyMovement {
     /// Returns the minimum possible movement, one node's share, for a join and for a leave.
-    pub(crate) fn at_best(&self) -> (f64, f64) {
+    pub(crate) fn ideal_shares(&self) -> (f64, f64) {
         (1.0 / f64::from(self.nodes + 1), 1.0 / f64::from(self.nodes))
     }
 }
 
 /// Measures movement on the store's real ring with `n` replicas per key. Returns `None` if there
 /// are too few nodes for one to leave.
-pub(crate) fn moved_keys(nodes: u32, n: u32) -> Option<Moved> {
+pub(crate) fn measure_key_movement(nodes: u32, n: u32) -> Option<KeyMovement> {
     let homes = |count: u32| {
         let names: Vec<String> = (1..=count).map(|number| format!("n{number}")).collect();
-        let members = Members::new(names.iter().map(String::as_str)).ok()?;
-        let ring = Ring::new(&members, VNODES_DEFAULT);
+        let members = MemberTable::new(names.iter().map(String::as_str)).ok()?;
+        let ring = HashRing::new(&members, VNODES_DEFAULT);
         let homes = |key: usize| {
-            let homes = ring.homes(&format!("k{key}"), n as usize);
+            let homes = ring.home_replicas(&format!("k{key}"), n as usize);
             homes.into_iter().map(|home| members.name(home).clone()).collect()
         };
-        Some((0..KEYS).map(homes).collect::<Vec<Vec<_>>>())
+        Some((0..N_SAMPLE_KEYS).map(homes).collect::<Vec<Vec<_>>>())
     };
     if nodes <= n {
         return None;
     }
     let (fewer, now, more) = (homes(nodes - 1)?, homes(nodes)?, homes(nodes + 1)?);
-    let share = |before: &[Vec<Text>], after: &[Vec<Text>]| {
-        let new = |(before, after): (&Vec<Text>, &Vec<Text>)| {
+    let share = |before: &[Vec<SharedStr>], after: &[Vec<SharedStr>]| {
+        let new = |(before, after): (&Vec<SharedStr>, &Vec<SharedStr>)| {
             after.iter().filter(|home| !before.contains(home)).count()
         };
-        before.iter().zip(after).map(new).sum::<usize>() as f64 / (KEYS * n as usize) as f64
+        before.iter().zip(after).map(new).sum::<usize>() as f64
+            / (N_SAMPLE_KEYS * n as usize) as f64
     };
-    Some(Moved { nodes, joins: share(&now, &more), leaves: share(&now, &fewer) })
+    Some(KeyMovement { nodes, joins: share(&now, &more), leaves: share(&now, &fewer) })
 }
 
 #[cfg(test)]
@@ -54,11 +55,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn little_more_than_one_share_moves() {
-        let moved = moved_keys(5, 3).unwrap();
-        let (join, leave) = moved.at_best();
+    fn key_movement_is_close_to_the_ideal() {
+        let moved = measure_key_movement(5, 3).unwrap();
+        let (join, leave) = moved.ideal_shares();
         assert!((join * 0.8..join * 1.3).contains(&moved.joins), "{moved:?}");
         assert!((leave * 0.8..leave * 1.3).contains(&moved.leaves), "{moved:?}");
-        assert_eq!(moved_keys(3, 3), None);
+        assert_eq!(measure_key_movement(3, 3), None);
     }
 }

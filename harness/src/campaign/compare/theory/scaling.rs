@@ -15,7 +15,7 @@ pub(crate) const POINTS_MIN: usize = 5;
 
 /// The throughput and mean latency of one run with a given number of clients.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct Point {
+pub(crate) struct ScalingPoint {
     pub(crate) clients: u32,
     pub(crate) per_second: f64,
     pub(crate) mean_ms: f64,
@@ -23,7 +23,7 @@ pub(crate) struct Point {
 
 /// The best-fit parameters of the scaling laws.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub(crate) struct Fits {
+pub(crate) struct ScalingFits {
     /// Throughput of a single client, in operations per second.
     pub(crate) lambda: f64,
     pub(crate) sigma: f64,
@@ -38,20 +38,20 @@ pub(crate) struct Fits {
     pub(crate) mu: f64,
 }
 
-impl Fits {
+impl ScalingFits {
     /// Fits the laws by least squares. Returns `None` for fewer than [`POINTS_MIN`] client counts
     /// or unusable data.
-    pub(crate) fn of(points: &[Point]) -> Option<Fits> {
+    pub(crate) fn from_points(points: &[ScalingPoint]) -> Option<ScalingFits> {
         let mut loads: Vec<u32> = points.iter().map(|point| point.clients).collect();
         loads.sort_unstable();
         loads.dedup();
-        let is_usable = |point: &Point| point.per_second > 0.0 && point.mean_ms > 0.0;
+        let is_usable = |point: &ScalingPoint| point.per_second > 0.0 && point.mean_ms > 0.0;
         if loads.len() < POINTS_MIN || !points.iter().all(is_usable) {
             return None;
         }
         // C / X is linear in the parameters: (1 + σ (C − 1) + κ C (C − 1)) / λ.
         let rows = |with_pairs: bool| {
-            let row = move |point: &Point| {
+            let row = move |point: &ScalingPoint| {
                 let clients = f64::from(point.clients);
                 let pairs = if with_pairs { clients * (clients - 1.0) } else { 0.0 };
                 // Weight the rows to minimise relative error, so that no single load dominates.
@@ -63,26 +63,27 @@ impl Fits {
         let [one, each, pair] = least_squares(&rows(true), 3)?;
         let (lambda, sigma, kappa) = (1.0 / one, each / one, pair / one);
         let [amdahl_one, amdahl_each, _] = least_squares(&rows(false), 2)?;
-        let grown = |point: &Point| {
+        let gustafson_row = |point: &ScalingPoint| {
             ([f64::from(point.clients), 1.0 - f64::from(point.clients), 0.0], point.per_second)
         };
-        let [alone, lost, _] = least_squares(&points.iter().map(grown).collect::<Vec<_>>(), 2)?;
-        let mut most: Vec<f64> =
+        let [alone, lost, _] =
+            least_squares(&points.iter().map(gustafson_row).collect::<Vec<_>>(), 2)?;
+        let mut service_rates: Vec<f64> =
             points.iter().map(|point| point.per_second + 1e3 / point.mean_ms).collect();
-        most.sort_by(f64::total_cmp);
-        Some(Fits {
+        service_rates.sort_by(f64::total_cmp);
+        Some(ScalingFits {
             lambda,
             sigma,
             kappa,
             best_clients: (kappa > 0.0 && sigma < 1.0).then(|| ((1.0 - sigma) / kappa).sqrt()),
             amdahl: (1.0 / amdahl_one, amdahl_each / amdahl_one),
             gustafson: (alone, lost / alone),
-            mu: most[most.len() / 2],
+            mu: service_rates[service_rates.len() / 2],
         })
     }
 
     /// Returns the throughput predicted by the Universal Scalability Law, Amdahl and Gustafson.
-    pub(crate) fn per_second(&self, clients: u32) -> [f64; 3] {
+    pub(crate) fn predict_throughput(&self, clients: u32) -> [f64; 3] {
         let clients = f64::from(clients);
         let others = clients - 1.0;
         let shared = |(lambda, sigma): (f64, f64), kappa: f64| {
@@ -97,7 +98,7 @@ impl Fits {
     }
 
     /// Returns the M/M/1 mean latency at this throughput; infinite at or beyond saturation.
-    pub(crate) fn mean_ms(&self, per_second: f64) -> f64 {
+    pub(crate) fn predict_latency_ms(&self, per_second: f64) -> f64 {
         if per_second < self.mu { 1e3 / (self.mu - per_second) } else { f64::INFINITY }
     }
 }
@@ -131,8 +132,8 @@ fn least_squares(rows: &[([f64; 3], f64)], count: usize) -> Option<[f64; 3]> {
         }
     }
     let mut parameters = [0.0; 3];
-    for place in 0..count {
-        parameters[place] = matrix[place][3] / matrix[place][place];
+    for index in 0..count {
+        parameters[index] = matrix[index][3] / matrix[index][index];
     }
     Some(parameters)
 }
@@ -141,43 +142,45 @@ fn least_squares(rows: &[([f64; 3], f64)], count: usize) -> Option<[f64; 3]> {
 mod tests {
     use super::*;
 
-    fn points(per_second: impl Fn(f64) -> f64) -> Vec<Point> {
+    fn points(per_second: impl Fn(f64) -> f64) -> Vec<ScalingPoint> {
         let point = |clients: u32| {
             let per_second = per_second(f64::from(clients));
-            Point { clients, per_second, mean_ms: 1e3 * f64::from(clients) / per_second }
+            ScalingPoint { clients, per_second, mean_ms: 1e3 * f64::from(clients) / per_second }
         };
         [1, 2, 4, 8, 16, 32].map(point).to_vec()
     }
 
     #[test]
-    fn the_parameters_of_a_law_are_found_again() {
+    fn a_fit_recovers_the_parameters_of_the_law() {
         let law = |clients: f64| {
             900.0 * clients / (1.0 + 0.05 * (clients - 1.0) + 0.002 * clients * (clients - 1.0))
         };
-        let fits = Fits::of(&points(law)).unwrap();
+        let fits = ScalingFits::from_points(&points(law)).unwrap();
         let close = |one: f64, other: f64| (one - other).abs() < 1e-6 * other.abs().max(1.0);
         assert!(close(fits.lambda, 900.0) && close(fits.sigma, 0.05) && close(fits.kappa, 0.002));
         assert!(close(fits.best_clients.unwrap(), (0.95_f64 / 0.002).sqrt()));
-        assert!(close(fits.per_second(8)[0], law(8.0)));
-        let fits = Fits::of(&points(|clients| 500.0 * (clients - 0.1 * (clients - 1.0)))).unwrap();
+        assert!(close(fits.predict_throughput(8)[0], law(8.0)));
+        let fits =
+            ScalingFits::from_points(&points(|clients| 500.0 * (clients - 0.1 * (clients - 1.0))))
+                .unwrap();
         assert!(close(fits.gustafson.0, 500.0) && close(fits.gustafson.1, 0.1), "{fits:?}");
     }
 
     #[test]
-    fn a_queue_is_endless_when_more_comes_than_it_can_do() {
+    fn queue_latency_is_infinite_at_saturation() {
         // One server: 1 / (μ − X) with μ = 1000 per second.
         let point = |clients: u32| {
             let per_second = f64::from(clients) * 100.0;
-            Point { clients, per_second, mean_ms: 1e3 / (1e3 - per_second) }
+            ScalingPoint { clients, per_second, mean_ms: 1e3 / (1e3 - per_second) }
         };
-        let fits = Fits::of(&(1..=8).map(point).collect::<Vec<_>>()).unwrap();
+        let fits = ScalingFits::from_points(&(1..=8).map(point).collect::<Vec<_>>()).unwrap();
         assert!((fits.mu - 1_000.0).abs() < 1e-6);
-        assert!((fits.mean_ms(900.0) - 10.0).abs() < 1e-6);
-        assert_eq!(fits.mean_ms(1_000.0), f64::INFINITY);
+        assert!((fits.predict_latency_ms(900.0) - 10.0).abs() < 1e-6);
+        assert_eq!(fits.predict_latency_ms(1_000.0), f64::INFINITY);
     }
 
     #[test]
-    fn four_loads_fit_anything() {
-        assert_eq!(Fits::of(&points(|clients| clients)[..4]), None);
+    fn four_client_counts_are_too_few_to_fit() {
+        assert_eq!(ScalingFits::from_points(&points(|clients| clients)[..4]), None);
     }
 }

@@ -9,81 +9,81 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use squall_checker::sorting::LightSort as _;
 
-use super::Waits;
-use crate::campaign::compare::inside::Write;
+use super::QuorumSizes;
+use crate::campaign::compare::trace_metrics::WriteTiming;
 
 /// Number of simulated reads per prediction.
-const TRIES: u32 = 2_000;
+const N_SAMPLES: u32 = 2_000;
 
 /// Predicts the share of reads that miss a write if they begin `after_ms` after it was
 /// acknowledged. Returns `None` without measured delays.
 ///
 /// A write's delays to all replicas are sampled together, because they are correlated on one
 /// machine. Read requests and replies use the delays of small messages.
-pub(crate) fn stale_after(
-    waits: Waits,
+pub(crate) fn predict_stale_share(
+    quorums: QuorumSizes,
     after_ms: f64,
-    (writes, messages_ms): (&[Write], &[f64]),
-    chance: &mut ChaCha8Rng,
+    (writes, messages_ms): (&[WriteTiming], &[f64]),
+    rng: &mut ChaCha8Rng,
 ) -> Option<f64> {
     if writes.is_empty() || messages_ms.is_empty() {
         return None;
     }
     let mut replies = Vec::new();
     let mut stale = 0;
-    for _ in 0..TRIES {
-        let write = &writes[chance.random_range(0..writes.len())];
-        let mut message_ms = || messages_ms[chance.random_range(0..messages_ms.len())];
+    for _ in 0..N_SAMPLES {
+        let write = &writes[rng.random_range(0..writes.len())];
+        let mut message_ms = || messages_ms[rng.random_range(0..messages_ms.len())];
         // Clients are assumed to have the same message delays as nodes.
         let begin_ms = write.acknowledged_ms + message_ms() + message_ms() + after_ms;
         replies.clear();
-        replies.extend((0..waits.replicas as usize).map(|replica| {
-            let asked_ms = begin_ms + message_ms();
+        replies.extend((0..quorums.replicas as usize).map(|replica| {
+            let arrival_ms = begin_ms + message_ms();
             // A replica that never stored this version already held a newer one.
             let held_ms = write.held_ms.get(replica).or(write.held_ms.last());
-            let holds = held_ms.is_some_and(|held_ms| *held_ms <= asked_ms);
-            (asked_ms + message_ms(), holds)
+            let holds = held_ms.is_some_and(|held_ms| *held_ms <= arrival_ms);
+            (arrival_ms + message_ms(), holds)
         }));
         replies.light_sort_by(|one, other| one.0.total_cmp(&other.0));
-        let is_seen = replies.iter().take(waits.read as usize).any(|(_, holds)| *holds);
+        let is_seen = replies.iter().take(quorums.read as usize).any(|(_, holds)| *holds);
         stale += u32::from(!is_seen);
     }
-    Some(f64::from(stale) / f64::from(TRIES))
+    Some(f64::from(stale) / f64::from(N_SAMPLES))
 }
 
 /// Returns an upper bound on the share of reads that miss the last `k` writes, assuming that writes
 /// choose their replicas independently.
-pub(crate) fn missed_at_most(stale_at_most: f64, k: i32) -> f64 {
+pub(crate) fn k_staleness_bound(stale_at_most: f64, k: i32) -> f64 {
     stale_at_most.powi(k)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::campaign::compare::theory::tests::quorum;
+    use crate::campaign::compare::theory::tests::quorum_prediction;
     use crate::seed::generator;
 
     /// Predicts the stale share for writes that reach the replicas after 1, 4 and 16 ms, with 1 ms
     /// messages.
-    fn stale(r: u32, w: u32, after_ms: f64) -> f64 {
+    fn stale_share(r: u32, w: u32, after_ms: f64) -> f64 {
         let held_ms = vec![1.0, 4.0, 16.0];
         let acknowledged_ms = held_ms[w as usize - 1] + 1.0;
-        let delays = (&[Write { held_ms, acknowledged_ms }][..], &[1.0][..]);
-        let waits = quorum(3, r, w, true).waits;
-        stale_after(waits, after_ms, delays, &mut generator(7, "wars")).unwrap()
+        let delays = (&[WriteTiming { held_ms, acknowledged_ms }][..], &[1.0][..]);
+        let quorums = quorum_prediction(3, r, w, true).waits;
+        predict_stale_share(quorums, after_ms, delays, &mut generator(7, "wars")).unwrap()
     }
 
     #[test]
-    fn quorums_that_meet_miss_nothing_and_others_less_and_less() {
-        assert_eq!((stale(2, 2, 0.0), stale(1, 3, 0.0)), (0.0, 0.0));
+    fn intersecting_quorums_are_never_stale_and_others_converge() {
+        assert_eq!((stale_share(2, 2, 0.0), stale_share(1, 3, 0.0)), (0.0, 0.0));
         // With equal message delays, the replica that is updated first also replies first.
-        assert_eq!((stale(1, 1, 0.0), stale(3, 1, 0.0)), (0.0, 0.0));
-        let slow = Write { held_ms: vec![1.0, 40.0], acknowledged_ms: 2.0 };
+        assert_eq!((stale_share(1, 1, 0.0), stale_share(3, 1, 0.0)), (0.0, 0.0));
+        let slow = WriteTiming { held_ms: vec![1.0, 40.0], acknowledged_ms: 2.0 };
         let messages: Vec<f64> = (1..=9).map(f64::from).collect();
         let after = |after_ms| {
-            let waits = quorum(3, 1, 1, true).waits;
+            let quorums = quorum_prediction(3, 1, 1, true).waits;
             let delays = (std::slice::from_ref(&slow), &messages[..]);
-            stale_after(waits, after_ms, delays, &mut generator(7, "wars")).unwrap()
+            predict_stale_share(quorums, after_ms, delays, &mut generator(7, "wars")).unwrap()
         };
         assert!((after(0.0) - 2.0 / 3.0).abs() < 0.05, "one of three holds it: {}", after(0.0));
         assert_eq!(after(60.0), 0.0, "all hold it");
@@ -91,8 +91,11 @@ mod tests {
 
     #[test]
     fn without_delays_nothing_is_predicted() {
-        let waits = quorum(3, 1, 1, true).waits;
-        assert_eq!(stale_after(waits, 0.0, (&[], &[1.0]), &mut generator(7, "wars")), None);
-        assert_eq!(missed_at_most(0.5, 3), 0.125);
+        let quorums = quorum_prediction(3, 1, 1, true).waits;
+        assert_eq!(
+            predict_stale_share(quorums, 0.0, (&[], &[1.0]), &mut generator(7, "wars")),
+            None
+        );
+        assert_eq!(k_staleness_bound(0.5, 3), 0.125);
     }
 }

@@ -5,78 +5,91 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use squall_nemeses::patience::Patience;
-use squall_nemeses::{Answered, Mechanism as Part, Proof};
+use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_nemeses::{FaultMechanism, ProbeEvidence, SystemResponse};
 
-use super::{Injector, Transition, Update, Work};
-use crate::run::cluster::Cluster;
-use crate::run::faults::blocking;
-use crate::run::faults::probe::Probe;
-use crate::systems::cluster_file::Shown;
+use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use crate::run::cluster::NodeCluster;
+use crate::run::faults::probe::StageProbe;
+use crate::run::faults::run_blocking;
+use crate::systems::cluster_file::CertificateStatus;
 
 /// Time allowed for a restarted node to present its certificate.
-const BOUND: Duration = Duration::from_secs(20);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(20);
 
-const PAUSE: Duration = Duration::from_millis(50);
+const HANDSHAKE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Replaces the nodes' certificates with expired ones, and renews them on heal.
-pub(super) struct Certificates {
-    cluster: Arc<Cluster>,
+pub(super) struct CertificateInjector {
+    cluster: Arc<NodeCluster>,
 }
 
-impl Certificates {
-    pub(super) fn new(cluster: &Arc<Cluster>) -> Certificates {
-        Certificates { cluster: Arc::clone(cluster) }
+impl CertificateInjector {
+    pub(super) fn new(cluster: &Arc<NodeCluster>) -> CertificateInjector {
+        CertificateInjector { cluster: Arc::clone(cluster) }
     }
 
     /// Repeats TLS handshakes until the node presents the `expected` certificate or time runs out.
     /// Returns `None` if the node is down.
-    async fn see(&self, node: &str, wanted: &Shown) -> Result<Option<Proof>> {
+    async fn probe_certificate(
+        &self,
+        node: &str,
+        expected: &CertificateStatus,
+    ) -> Result<Option<ProbeEvidence>> {
         let began = Instant::now();
-        let limit = Patience::with(BOUND, self.cluster.target(node).init_pid);
+        let limit =
+            AdaptiveDeadline::for_processes(HANDSHAKE_TIMEOUT, self.cluster.target(node).init_pid);
         while self.cluster.is_running(node) {
             let (cluster, member) = (Arc::clone(&self.cluster), self.cluster.member(node).clone());
-            let shown = blocking(move || Ok(cluster.system().shown_certificate(&member))).await?;
-            let ok = shown == *wanted;
+            let presented =
+                run_blocking(move || Ok(cluster.system().shown_certificate(&member))).await?;
+            let ok = presented == *expected;
             if ok || limit.is_over() {
-                let said = match shown {
-                    Shown::Valid => "the node's certificate is valid".to_owned(),
-                    Shown::Expired => "the node's certificate has expired".to_owned(),
-                    Shown::Nothing(why) => why,
+                let message = match presented {
+                    CertificateStatus::Valid => "the node's certificate is valid".to_owned(),
+                    CertificateStatus::Expired => "the node's certificate has expired".to_owned(),
+                    CertificateStatus::Nothing(why) => why,
                 };
                 let duration_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-                return Ok(Some(Proof::from(Answered { ok, said, duration_us }).on(node)));
+                return Ok(Some(
+                    ProbeEvidence::from(SystemResponse { ok, said: message, duration_us })
+                        .with_node(node),
+                ));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(HANDSHAKE_INTERVAL).await;
         }
         Ok(None)
     }
 
     /// Probes the certificate of each target of `fault` that is running.
-    async fn see_all(&self, fault: &Transition<'_>, wanted: &Shown) -> Result<Vec<Proof>> {
-        let mut proofs = Vec::new();
+    async fn probe_targets(
+        &self,
+        fault: &FaultTransition<'_>,
+        expected: &CertificateStatus,
+    ) -> Result<Vec<ProbeEvidence>> {
+        let mut evidence = Vec::new();
         for node in &fault.resolved.nodes {
-            proofs.extend(self.see(node, wanted).await?);
+            evidence.extend(self.probe_certificate(node, expected).await?);
         }
-        Ok(proofs)
+        Ok(evidence)
     }
 }
 
-impl Injector for Certificates {
-    fn parts(&self) -> &'static [Part] {
-        &[Part::Certificates]
+impl Injector for CertificateInjector {
+    fn mechanisms(&self) -> &'static [FaultMechanism] {
+        &[FaultMechanism::Certificates]
     }
 
-    fn back_end(&self, _fault: &Transition<'_>) -> String {
+    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
         "openssl".to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for (node, has_expired) in update.change.certificates.clone() {
                 let (cluster, member) =
                     (Arc::clone(&self.cluster), self.cluster.member(&node).clone());
-                blocking(move || cluster.system().certify(&member, has_expired))
+                run_blocking(move || cluster.system().certify(&member, has_expired))
                     .await
                     .with_context(|| format!("cannot replace the certificate of {node}"))?;
             }
@@ -84,19 +97,25 @@ impl Injector for Certificates {
         })
     }
 
-    fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
+    fn verify_injected<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, StageProbe> {
         Box::pin(async {
-            fault.release_world();
-            fault.update.proofs = self.see_all(fault, &Shown::Expired).await?;
-            Ok(fault.injected())
+            fault.release_lock();
+            fault.update.evidence = self.probe_targets(fault, &CertificateStatus::Expired).await?;
+            Ok(fault.injection_probe())
         })
     }
 
-    fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
+    fn verify_healed<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, Option<StageProbe>> {
         Box::pin(async {
-            fault.release_world();
-            fault.update.proofs = self.see_all(fault, &Shown::Valid).await?;
-            Ok(Some(fault.healed("the target node is down")))
+            fault.release_lock();
+            fault.update.evidence = self.probe_targets(fault, &CertificateStatus::Valid).await?;
+            Ok(Some(fault.heal_probe("the target node is down")))
         })
     }
 }

@@ -11,180 +11,204 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rustix::time::{ClockId, clock_gettime};
-use squall_nemeses::clock::{self, By, Look, Reading, Seen, true_ns};
-use squall_nemeses::patience::Patience;
-use squall_nemeses::{Mechanism as Part, Proof};
+use squall_nemeses::clock::{
+    self, ClockEvidence, ClockReading, ClockReadingSource, ReadingVerdict, true_time_ns,
+};
+use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_nemeses::{FaultMechanism, ProbeEvidence};
 use tokio::time::Instant;
 
-use super::{Injector, Transition, Update, Work};
-use crate::patience::within;
-use crate::run::clocks::Clocks as Pages;
-use crate::run::cluster::Cluster;
-use crate::run::faults::blocking;
-use crate::run::faults::probe::Probe;
-use crate::sandbox::place::squall_program;
+use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use crate::deadline::with_deadline;
+use crate::run::clocks::NodeClocks;
+use crate::run::cluster::NodeCluster;
+use crate::run::faults::probe::StageProbe;
+use crate::run::faults::run_blocking;
+use crate::sandbox::launch::squall_program;
 
 /// Time allowed for the node's own replies to show the skew. A 1 % drift gains 5 ms in this time.
-const OWN_BOUND: Duration = Duration::from_millis(500);
+const NODE_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for one clock query; a paused node never replies.
-const ANSWER_BOUND: Duration = Duration::from_millis(250);
+const QUERY_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time allowed for probing by proxy: several process starts on a loaded machine.
-const PROXY_BOUND: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(5);
+const PROXY_TIMEOUT: Duration = Duration::from_secs(2);
+const READING_INTERVAL: Duration = Duration::from_millis(5);
 /// Coarsest clock resolution that can show that a clock is correct again.
-const FINE_NS: i64 = 1_000_000;
+const RESOLUTION_MAX_NS: i64 = 1_000_000;
 /// Tolerance between readings of the same clock by different processes.
 const MARGIN_NS: i64 = 50_000;
 
 /// The condition that a clock probe must establish.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Must {
+enum ClockExpectation {
     /// The clock matches its page and definitely differs from the true time.
-    Bite,
+    Skewed,
     /// The clock matches its page: it is correct, unless another fault still skews it.
-    Fit,
+    MatchesPage,
 }
 
 /// Skews the wall clocks of nodes.
-pub(super) struct Clocks {
-    cluster: Arc<Cluster>,
+pub(super) struct ClockInjector {
+    cluster: Arc<NodeCluster>,
 }
 
-impl Injector for Clocks {
-    fn parts(&self) -> &'static [Part] {
-        &[Part::Clocks]
+impl Injector for ClockInjector {
+    fn mechanisms(&self) -> &'static [FaultMechanism] {
+        &[FaultMechanism::Clocks]
     }
 
-    fn back_end(&self, _fault: &Transition<'_>) -> String {
+    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
         "vdso".to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for (node, skew) in &update.change.clocks {
-                update.clocks.insert(node.clone(), self.pages()?.set(node, skew)?);
+                update.clocks.insert(node.clone(), self.node_clocks()?.set(node, skew)?);
             }
             Ok(())
         })
     }
 
     /// Releases the lock first, because a drift takes time to become measurable.
-    fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
+    fn verify_injected<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, StageProbe> {
         Box::pin(async {
-            fault.release_world();
+            fault.release_lock();
             let clocks = fault.resolved.state.clocks.keys();
-            fault.update.proofs.extend(self.prove_clocks(clocks, Must::Bite).await?);
-            Ok(fault.injected())
+            fault
+                .update
+                .evidence
+                .extend(self.probe_clocks(clocks, ClockExpectation::Skewed).await?);
+            Ok(fault.injection_probe())
         })
     }
 
-    fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
+    fn verify_healed<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, Option<StageProbe>> {
         Box::pin(async {
-            fault.release_world();
+            fault.release_lock();
             let clocks = fault.resolved.state.clocks.keys();
-            fault.update.proofs = self.prove_clocks(clocks, Must::Fit).await?;
-            Ok(Some(fault.healed("no clock was changed")))
+            fault.update.evidence =
+                self.probe_clocks(clocks, ClockExpectation::MatchesPage).await?;
+            Ok(Some(fault.heal_probe("no clock was changed")))
         })
     }
 
-    fn verify_all_healed<'a>(&'a self, update: &'a mut Update) -> Work<'a, Vec<Proof>> {
-        Box::pin(self.prove_clocks(update.before.clocks.keys(), Must::Fit))
+    fn verify_all_healed<'a>(
+        &'a self,
+        update: &'a mut StateUpdate,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
+        Box::pin(self.probe_clocks(update.before.clocks.keys(), ClockExpectation::MatchesPage))
     }
 
-    fn find_leftover(&self) -> Work<'_, Option<String>> {
+    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
             let Some(pages) = self.cluster.clocks() else { return Ok(None) };
-            let now_ns = true_ns();
-            let off_ns = |node: &str| pages.slot(node).shows(now_ns) - now_ns;
+            let now_ns = true_time_ns();
+            let off_ns = |node: &str| pages.slot(node).skewed_time_ns(now_ns) - now_ns;
             let mut nodes = self.cluster.nodes().iter().map(|member| &member.id);
             Ok(nodes.find_map(|node| {
-                self.cluster.is_running(node).then(|| leftover(node, off_ns(node))).flatten()
+                self.cluster
+                    .is_running(node)
+                    .then(|| describe_leftover(node, off_ns(node)))
+                    .flatten()
             }))
         })
     }
 }
 
-impl Clocks {
-    pub(super) fn new(cluster: &Arc<Cluster>) -> Clocks {
-        Clocks { cluster: Arc::clone(cluster) }
+impl ClockInjector {
+    pub(super) fn new(cluster: &Arc<NodeCluster>) -> ClockInjector {
+        ClockInjector { cluster: Arc::clone(cluster) }
     }
 
     /// Probes each node's clock until it meets `expectation` or the time limit expires.
-    async fn prove_clocks(
+    async fn probe_clocks(
         &self,
         nodes: impl Iterator<Item = &String>,
-        must: Must,
-    ) -> Result<Vec<Proof>> {
-        let mut proofs = Vec::new();
+        expectation: ClockExpectation,
+    ) -> Result<Vec<ProbeEvidence>> {
+        let mut evidence = Vec::new();
         for node in nodes {
-            proofs.push(Proof::from(self.prove_clock(node, must).await?));
+            evidence.push(ProbeEvidence::from(self.probe_clock(node, expectation).await?));
         }
-        Ok(proofs)
+        Ok(evidence)
     }
 
-    async fn prove_clock(&self, node: &str, must: Must) -> Result<Seen> {
-        let mut watch = Watch::new(self.pages()?, node, must);
-        let why = self.ask_node(&mut watch).await;
-        let Some(why) = why else { return Ok(watch.seen(None)) };
-        if watch.last == Some(Look::Unlike) {
-            return Ok(watch.seen(Some(
+    async fn probe_clock(
+        &self,
+        node: &str,
+        expectation: ClockExpectation,
+    ) -> Result<ClockEvidence> {
+        let mut probe = ClockProbe::new(self.node_clocks()?, node, expectation);
+        let reason = self.probe_via_node(&mut probe).await;
+        let Some(reason) = reason else { return Ok(probe.into_evidence(None)) };
+        if probe.last == Some(ReadingVerdict::Unlike) {
+            return Ok(probe.into_evidence(Some(
                 "the clock fault did not change the time that the node reports, because the node \
                  reads the clock without the vDSO (the kernel's fast path for clock reads), which \
                  is where Squall changes the time"
                     .into(),
             )));
         }
-        watch.by = By::Proxy;
-        let page = self.pages()?.path(node);
-        let limit = Patience::new(PROXY_BOUND);
-        while !watch.ok && !limit.is_over() {
+        probe.by = ClockReadingSource::Proxy;
+        let page = self.node_clocks()?.path(node);
+        let limit = AdaptiveDeadline::new(PROXY_TIMEOUT);
+        while !probe.ok && !limit.is_over() {
             let page = page.clone();
-            watch.look(|| blocking(move || read_by_proxy(&page))).await?;
-            watch.rest().await;
+            probe.take_reading(|| run_blocking(move || read_by_proxy(&page))).await?;
+            probe.sleep_unless_done().await;
         }
         // A proxy is still valid for a heal, because a node that bypasses the redirect cannot be
         // skewed.
-        if must == Must::Bite && self.pages()?.is_passed_by(node) {
-            watch.ok = false;
-            return Ok(watch.seen(Some(format!(
-                "{why}; cannot verify the clock fault with a helper process either, because the \
+        if expectation == ClockExpectation::Skewed && self.node_clocks()?.bypasses_redirect(node) {
+            probe.ok = false;
+            return Ok(probe.into_evidence(Some(format!(
+                "{reason}; cannot verify the clock fault with a helper process either, because the \
                  node also reads the clock in a way that the fault does not affect"
             ))));
         }
-        Ok(watch.seen(Some(why)))
+        Ok(probe.into_evidence(Some(reason)))
     }
 
     /// Probes the clock through the node's own replies. Returns the reason if they prove nothing.
-    async fn ask_node(&self, watch: &mut Watch<'_>) -> Option<String> {
-        let member = self.cluster.nodes().iter().find(|member| member.id == watch.node)?;
-        let patience = |bound| Patience::with(bound, self.cluster.target(&member.id).init_pid);
-        let limit = patience(OWN_BOUND);
-        while !watch.ok && !watch.is_hopeless && !limit.is_over() {
-            let ask = || async {
-                let limit = patience(ANSWER_BOUND);
-                let not_before_ns = true_ns();
-                let told = within(&limit, self.cluster.system().wall_clock(member)).await;
-                let Some(told) = told.context("the node did not respond in time")?? else {
+    async fn probe_via_node(&self, probe: &mut ClockProbe<'_>) -> Option<String> {
+        let member = self.cluster.nodes().iter().find(|member| member.id == probe.node)?;
+        let deadline_for = |timeout| {
+            AdaptiveDeadline::for_processes(timeout, self.cluster.target(&member.id).init_pid)
+        };
+        let limit = deadline_for(NODE_PROBE_TIMEOUT);
+        while !probe.ok && !probe.is_inconclusive && !limit.is_over() {
+            let query = || async {
+                let limit = deadline_for(QUERY_TIMEOUT);
+                let not_before_ns = true_time_ns();
+                let reply = with_deadline(&limit, self.cluster.system().wall_clock(member)).await;
+                let Some(reply) = reply.context("the node did not respond in time")?? else {
                     bail!("the node does not report its wall-clock time")
                 };
-                Ok(Reading {
-                    shown_ns: told.shown_ns,
+                Ok(ClockReading {
+                    shown_ns: reply.shown_ns,
                     not_before_ns,
-                    not_after_ns: true_ns(),
-                    grain_ns: told.grain_ns,
+                    not_after_ns: true_time_ns(),
+                    grain_ns: reply.grain_ns,
                 })
             };
-            if let Err(error) = watch.look(ask).await {
+            if let Err(error) = probe.take_reading(query).await {
                 return Some(format!("cannot query the node's clock: {error:#}"));
             }
-            watch.rest().await;
+            probe.sleep_unless_done().await;
         }
-        (!watch.ok).then(|| {
+        (!probe.ok).then(|| {
             "the node reports its time too imprecisely to show whether its clock was changed".into()
         })
     }
 
-    fn pages(&self) -> Result<&Pages> {
+    fn node_clocks(&self) -> Result<&NodeClocks> {
         self.cluster.clocks().context(
             "the plan has clock faults, but the nodes were started without adjustable clocks",
         )
@@ -192,70 +216,72 @@ impl Clocks {
 }
 
 /// State of a probe that reads one node's clock repeatedly.
-struct Watch<'a> {
-    clocks: &'a Pages,
+struct ClockProbe<'a> {
+    clocks: &'a NodeClocks,
     node: &'a str,
-    must: Must,
-    by: By,
+    expectation: ClockExpectation,
+    by: ClockReadingSource,
     ok: bool,
-    last: Option<Look>,
+    last: Option<ReadingVerdict>,
     /// Whether further readings from the same source could not prove anything more.
-    is_hopeless: bool,
+    is_inconclusive: bool,
     off_us: Option<i64>,
-    looks: u32,
+    n_readings: u32,
     began: Instant,
 }
 
-impl<'a> Watch<'a> {
-    fn new(clocks: &'a Pages, node: &'a str, must: Must) -> Watch<'a> {
-        Watch {
+impl<'a> ClockProbe<'a> {
+    fn new(clocks: &'a NodeClocks, node: &'a str, expectation: ClockExpectation) -> ClockProbe<'a> {
+        ClockProbe {
             clocks,
             node,
-            must,
-            by: By::Node,
+            expectation,
+            by: ClockReadingSource::Node,
             ok: false,
             last: None,
-            is_hopeless: false,
+            is_inconclusive: false,
             off_us: None,
-            looks: 0,
+            n_readings: 0,
             began: Instant::now(),
         }
     }
 
     /// Takes and evaluates one reading, discarding it if another fault set the clock meanwhile.
-    async fn look<F: Future<Output = Result<Reading>>>(
+    async fn take_reading<F: Future<Output = Result<ClockReading>>>(
         &mut self,
         read: impl FnOnce() -> F,
     ) -> Result<()> {
         let slot = self.clocks.slot(self.node);
         let reading = read().await?;
         if self.clocks.slot(self.node) == slot {
-            let look = slot.look(&reading);
-            let fits =
-                look == Look::PerhapsRight && self.must == Must::Fit && reading.grain_ns <= FINE_NS;
-            self.ok = look == Look::Wrong || fits;
-            self.last = Some(look);
-            self.is_hopeless = look == Look::PerhapsRight && !fits && slot.is_steady();
-            self.off_us = Some(reading.off_us());
-            self.looks += 1;
+            let assessment = slot.classify_reading(&reading);
+            let fits = assessment == ReadingVerdict::PerhapsRight
+                && self.expectation == ClockExpectation::MatchesPage
+                && reading.grain_ns <= RESOLUTION_MAX_NS;
+            self.ok = assessment == ReadingVerdict::Wrong || fits;
+            self.last = Some(assessment);
+            self.is_inconclusive =
+                assessment == ReadingVerdict::PerhapsRight && !fits && slot.is_steady();
+            self.off_us = Some(reading.offset_us());
+            self.n_readings += 1;
         }
         Ok(())
     }
 
     /// Sleeps before the next reading, unless the probe is finished.
-    async fn rest(&self) {
-        if !self.ok && !self.is_hopeless {
-            tokio::time::sleep(PAUSE).await;
+    async fn sleep_unless_done(&self) {
+        if !self.ok && !self.is_inconclusive {
+            tokio::time::sleep(READING_INTERVAL).await;
         }
     }
 
-    fn seen(self, reason: Option<String>) -> Seen {
-        Seen {
+    fn into_evidence(self, reason: Option<String>) -> ClockEvidence {
+        ClockEvidence {
             ok: self.ok,
             node: self.node.to_owned(),
             by: self.by,
             off_us: self.off_us,
-            looks: self.looks,
+            looks: self.n_readings,
             duration_us: u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX),
             reason,
         }
@@ -263,26 +289,27 @@ impl<'a> Watch<'a> {
 }
 
 /// Describes a node's remaining clock offset, or returns `None` if it is zero.
-fn leftover(node: &str, off_ns: i64) -> Option<String> {
+fn describe_leftover(node: &str, off_ns: i64) -> Option<String> {
     (off_ns != 0).then(|| format!("the clock of {node} is off by {off_ns} ns"))
 }
 
 /// Reads the wall clock in a helper process that uses `page`. The helper shares this process's
 /// monotonic clock, which bounds the true time of the reading.
-fn read_by_proxy(page: &Path) -> Result<Reading> {
+fn read_by_proxy(page: &Path) -> Result<ClockReading> {
     let mut command = Command::new(squall_program());
     command.arg("__clocks").env_clear().stdin(Stdio::null()).stdout(Stdio::piped());
     let (child, _) = clock::spawn(&mut command, page, Command::spawn)?;
     let output = child
         .wait_with_output()
         .context("cannot read the output of the helper process that reads the clock")?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    let readings: Vec<i64> = said.split_whitespace().filter_map(|word| word.parse().ok()).collect();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let readings: Vec<i64> =
+        stdout.split_whitespace().filter_map(|word| word.parse().ok()).collect();
     let [before_ns, shown_ns, after_ns] = readings[..] else {
-        bail!("unexpected output from the helper process that reads the clock: `{}`", said.trim())
+        bail!("unexpected output from the helper process that reads the clock: `{}`", stdout.trim())
     };
-    let true_minus_monotonic_ns = true_ns() - monotonic_ns();
-    Ok(Reading {
+    let true_minus_monotonic_ns = true_time_ns() - monotonic_ns();
+    Ok(ClockReading {
         shown_ns,
         not_before_ns: before_ns + true_minus_monotonic_ns - MARGIN_NS,
         not_after_ns: after_ns + true_minus_monotonic_ns + MARGIN_NS,
@@ -292,9 +319,9 @@ fn read_by_proxy(page: &Path) -> Result<Reading> {
 
 /// Returns the output of `squall __clocks`: a wall-clock reading between two monotonic readings, in
 /// nanoseconds.
-pub(crate) fn readings() -> String {
-    let (before, shown, after) = (monotonic_ns(), true_ns(), monotonic_ns());
-    format!("{before} {shown} {after}\n")
+pub(crate) fn format_clock_readings() -> String {
+    let (before, wall, after) = (monotonic_ns(), true_time_ns(), monotonic_ns());
+    format!("{before} {wall} {after}\n")
 }
 
 fn monotonic_ns() -> i64 {
@@ -308,7 +335,7 @@ mod tests {
 
     #[test]
     fn names_the_clock_that_is_still_off() {
-        assert_eq!(leftover("n2", 0), None);
-        assert_eq!(leftover("n2", -5).as_deref(), Some("the clock of n2 is off by -5 ns"));
+        assert_eq!(describe_leftover("n2", 0), None);
+        assert_eq!(describe_leftover("n2", -5).as_deref(), Some("the clock of n2 is off by -5 ns"));
     }
 }

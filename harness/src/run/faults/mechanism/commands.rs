@@ -4,61 +4,76 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use squall_nemeses::{Mechanism as Part, Proof};
+use squall_nemeses::{FaultMechanism, ProbeEvidence};
 
-use super::{Injector, Transition, Update, Work};
-use crate::run::faults::probe::Probe;
-use crate::systems::cluster_file::{OwnFaults, Step};
+use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use crate::run::faults::probe::StageProbe;
+use crate::systems::cluster_file::{CustomFaultRunner, CustomFaultStep};
 
 /// Runs the fault commands of a cluster file.
-pub(super) struct Commands {
-    own: Option<Arc<OwnFaults>>,
+pub(super) struct CommandInjector {
+    custom_faults: Option<Arc<CustomFaultRunner>>,
 }
 
-impl Commands {
-    pub(super) fn new(own: Option<Arc<OwnFaults>>) -> Commands {
-        Commands { own }
+impl CommandInjector {
+    pub(super) fn new(custom_faults: Option<Arc<CustomFaultRunner>>) -> CommandInjector {
+        CommandInjector { custom_faults }
     }
 
     /// Runs `step` for each fault in turn, because user commands may not expect to run
     /// concurrently.
-    async fn tell(&self, faults: &BTreeSet<(String, String)>, step: Step) -> Vec<Proof> {
-        let mut proofs = Vec::new();
+    async fn run_step(
+        &self,
+        faults: &BTreeSet<(String, String)>,
+        step: CustomFaultStep,
+    ) -> Vec<ProbeEvidence> {
+        let mut evidence = Vec::new();
         for (name, node) in faults {
-            if let Some(own) = &self.own {
-                proofs.push(own.tell((name, node), step).await);
+            if let Some(custom_faults) = &self.custom_faults {
+                evidence.push(custom_faults.apply((name, node), step).await);
             }
         }
-        proofs
+        evidence
     }
 }
 
-impl Injector for Commands {
-    fn parts(&self) -> &'static [Part] {
-        &[Part::Commands]
+impl Injector for CommandInjector {
+    fn mechanisms(&self) -> &'static [FaultMechanism] {
+        &[FaultMechanism::Commands]
     }
 
-    fn back_end(&self, _fault: &Transition<'_>) -> String {
+    fn back_end(&self, _fault: &FaultTransition<'_>) -> String {
         "command".to_owned()
     }
 
-    fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
+    fn verify_injected<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, StageProbe> {
         Box::pin(async {
-            fault.release_world();
-            fault.update.proofs = self.tell(&fault.update.change.begin, Step::Begin).await;
-            Ok(fault.injected())
+            fault.release_lock();
+            fault.update.evidence =
+                self.run_step(&fault.update.change.begin, CustomFaultStep::Begin).await;
+            Ok(fault.injection_probe())
         })
     }
 
-    fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
+    fn verify_healed<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, Option<StageProbe>> {
         Box::pin(async {
-            fault.release_world();
-            fault.update.proofs = self.tell(&fault.update.change.end, Step::End).await;
-            Ok(Some(fault.healed("no command had to be run to heal the fault")))
+            fault.release_lock();
+            fault.update.evidence =
+                self.run_step(&fault.update.change.end, CustomFaultStep::End).await;
+            Ok(Some(fault.heal_probe("no command had to be run to heal the fault")))
         })
     }
 
-    fn verify_all_healed<'a>(&'a self, update: &'a mut Update) -> Work<'a, Vec<Proof>> {
-        Box::pin(async { Ok(self.tell(&update.change.end, Step::End).await) })
+    fn verify_all_healed<'a>(
+        &'a self,
+        update: &'a mut StateUpdate,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
+        Box::pin(async { Ok(self.run_step(&update.change.end, CustomFaultStep::End).await) })
     }
 }

@@ -4,77 +4,86 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use squall_nemeses::{Mechanism as Part, Proof, State};
+use squall_nemeses::{DesiredState, FaultMechanism, ProbeEvidence};
 
-use super::links::{prove_better, prove_changed};
-use super::{Injector, Transition, Update, Work};
-use crate::run::faults::blocking;
-use crate::run::faults::network::Network;
-use crate::run::faults::probe::Probe;
+use super::links::{probe_changed_links, probe_improved_links};
+use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use crate::run::faults::network::RunNetwork;
+use crate::run::faults::probe::StageProbe;
+use crate::run::faults::run_blocking;
 
 /// Injector for network partitions between nodes.
-pub(super) struct Cuts {
-    network: Arc<Network>,
+pub(super) struct PartitionInjector {
+    network: Arc<RunNetwork>,
 }
 
-impl Cuts {
-    pub(super) fn new(network: &Arc<Network>) -> Cuts {
-        Cuts { network: Arc::clone(network) }
+impl PartitionInjector {
+    pub(super) fn new(network: &Arc<RunNetwork>) -> PartitionInjector {
+        PartitionInjector { network: Arc::clone(network) }
     }
 
     /// Probes that the cut links are exactly those in `state`.
-    async fn prove(&self, state: &State) -> Result<Proof> {
+    async fn probe_cuts(&self, state: &DesiredState) -> Result<ProbeEvidence> {
         let network = Arc::clone(&self.network);
         let (cuts, links) = (state.cuts.clone(), state.links.clone());
-        let report = blocking(move || network.prove(&cuts, &links)).await;
-        report.map(Proof::from).context("cannot probe the links between nodes")
+        let report = run_blocking(move || network.verify_cuts(&cuts, &links)).await;
+        report.map(ProbeEvidence::from).context("cannot probe the links between nodes")
     }
 }
 
-impl Injector for Cuts {
-    fn parts(&self) -> &'static [Part] {
-        &[Part::Cuts]
+impl Injector for PartitionInjector {
+    fn mechanisms(&self) -> &'static [FaultMechanism] {
+        &[FaultMechanism::Cuts]
     }
 
-    fn back_end(&self, fault: &Transition<'_>) -> String {
+    fn back_end(&self, fault: &FaultTransition<'_>) -> String {
         let links = fault.update.links.as_ref();
         links.map_or(String::new(), |links| links.back_end.name().to_owned())
     }
 
-    fn save_counters(&self) -> Work<'_, ()> {
+    fn save_counters(&self) -> InjectorFuture<'_, ()> {
         let network = Arc::clone(&self.network);
-        Box::pin(blocking(move || {
+        Box::pin(run_blocking(move || {
             network.count_drops();
             Ok(())
         }))
     }
 
     /// Also probes changed links, because losing a failure domain cuts the clients' links too.
-    fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
+    fn verify_injected<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, StageProbe> {
         Box::pin(async {
-            let changed = prove_changed(&self.network, &mut fault.update).await?;
-            fault.update.proofs.extend(changed);
-            fault.update.proofs.push(self.prove(&fault.update.after).await?);
-            Ok(fault.injected())
+            let changed = probe_changed_links(&self.network, &mut fault.update).await?;
+            fault.update.evidence.extend(changed);
+            fault.update.evidence.push(self.probe_cuts(&fault.update.after).await?);
+            Ok(fault.injection_probe())
         })
     }
 
-    fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
+    fn verify_healed<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, Option<StageProbe>> {
         Box::pin(async {
-            let better = prove_better(&self.network, &mut fault.update).await?;
-            fault.update.proofs.extend(better);
-            fault.update.proofs.insert(0, self.prove(&fault.update.after).await?);
-            Ok(Some(fault.healed("no link was cut")))
+            let better = probe_improved_links(&self.network, &mut fault.update).await?;
+            fault.update.evidence.extend(better);
+            fault.update.evidence.insert(0, self.probe_cuts(&fault.update.after).await?);
+            Ok(Some(fault.heal_probe("no link was cut")))
         })
     }
 
-    fn verify_all_healed<'a>(&'a self, _update: &'a mut Update) -> Work<'a, Vec<Proof>> {
-        Box::pin(async { Ok(vec![self.prove(&State::default()).await?]) })
+    fn verify_all_healed<'a>(
+        &'a self,
+        _update: &'a mut StateUpdate,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
+        Box::pin(async { Ok(vec![self.probe_cuts(&DesiredState::default()).await?]) })
     }
 
-    fn find_leftover(&self) -> Work<'_, Option<String>> {
+    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
-            let Proof { ok, links, .. } = self.prove(&State::default()).await?;
+            let ProbeEvidence { ok, links, .. } = self.probe_cuts(&DesiredState::default()).await?;
             Ok((!ok).then(|| format!("some links are still cut: {links:?}")))
         })
     }

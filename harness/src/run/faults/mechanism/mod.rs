@@ -1,7 +1,7 @@
 //! Defines the [`Injector`] trait, with one implementation for each fault mechanism.
 //!
 //! An injector applies its part of a state update and verifies the effect. A new one needs a file
-//! here and an entry in [`all_injectors`]. It manages one field of [`State`], which faults select
+//! here and an entry in [`all_injectors`]. It manages one field of [`DesiredState`], which faults select
 //! through a variant of `squall_nemeses::Mechanism`.
 
 pub(super) mod balancer;
@@ -19,28 +19,31 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use anyhow::Result;
-use squall_nemeses::effect::Prepared;
-use squall_nemeses::{Change, Mechanism as Part, Proof, Resolved, State, World, clock};
+use squall_nemeses::effect::PreparedConnections;
+use squall_nemeses::{
+    ActiveFaults, DesiredState, FaultMechanism, ProbeEvidence, ResolvedFault, StateTransition,
+    clock,
+};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep_until};
 
-use self::balancer::Balancer;
-use self::certificates::Certificates;
-use self::clocks::Clocks;
-use self::commands::Commands;
-use self::cuts::Cuts;
-use self::disks::{Disks, PowerCuts};
-use self::limits::Limits;
-use self::links::Links;
-use self::processes::Processes;
-use super::membership::Membership;
-use super::network::Network;
-use super::probe::Probe;
-use crate::run::cluster::Cluster;
-use crate::systems::cluster_file::OwnFaults;
+use self::balancer::BalancerInjector;
+use self::certificates::CertificateInjector;
+use self::clocks::ClockInjector;
+use self::commands::CommandInjector;
+use self::cuts::PartitionInjector;
+use self::disks::{DiskInjector, PowerCuts};
+use self::limits::ResourceLimitInjector;
+use self::links::LinkInjector;
+use self::processes::ProcessInjector;
+use super::membership::MembershipInjector;
+use super::network::RunNetwork;
+use super::probe::StageProbe;
+use crate::run::cluster::NodeCluster;
+use crate::systems::cluster_file::CustomFaultRunner;
 
 /// The boxed future that an injector's methods return.
-pub(super) type Work<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
+pub(super) type InjectorFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
 /// Creates all injectors, in the order in which they apply an update:
 ///
@@ -49,57 +52,60 @@ pub(super) type Work<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + Send + 'a
 /// - disks before processes: probe data is written before a node loses power, and a restarted node
 ///   needs its disk
 /// - certificates before processes: a node reads its certificate when it starts
-pub(super) fn all(
-    cluster: &Arc<Cluster>,
-    network: &Arc<Network>,
-    membership: &Arc<Membership>,
-    own: Option<Arc<OwnFaults>>,
+pub(super) fn all_injectors(
+    cluster: &Arc<NodeCluster>,
+    network: &Arc<RunNetwork>,
+    membership: &Arc<MembershipInjector>,
+    custom_faults: Option<Arc<CustomFaultRunner>>,
 ) -> Vec<Arc<dyn Injector>> {
     vec![
-        Arc::new(Links::new(network)),
-        Arc::new(Cuts::new(network)),
-        Arc::new(Clocks::new(cluster)),
-        Arc::new(Limits::new(cluster)),
-        Arc::new(Balancer::new(network, cluster)),
-        Arc::new(Disks::new(cluster)),
-        Arc::new(Certificates::new(cluster)),
-        Arc::new(Processes::new(cluster)),
+        Arc::new(LinkInjector::new(network)),
+        Arc::new(PartitionInjector::new(network)),
+        Arc::new(ClockInjector::new(cluster)),
+        Arc::new(ResourceLimitInjector::new(cluster)),
+        Arc::new(BalancerInjector::new(network, cluster)),
+        Arc::new(DiskInjector::new(cluster)),
+        Arc::new(CertificateInjector::new(cluster)),
+        Arc::new(ProcessInjector::new(cluster)),
         Arc::clone(membership) as Arc<dyn Injector>,
-        Arc::new(Commands::new(own)),
+        Arc::new(CommandInjector::new(custom_faults)),
     ]
 }
 
 /// Applies and verifies the faults of one mechanism, such as links, disks or clocks.
 pub(super) trait Injector: Send + Sync {
     /// Returns the fault mechanisms that this injector implements.
-    fn parts(&self) -> &'static [Part];
+    fn mechanisms(&self) -> &'static [FaultMechanism];
 
     /// Returns the name of the back end that applied `fault`, such as `fuse`, for its receipt.
-    fn back_end(&self, fault: &Transition<'_>) -> String;
+    fn back_end(&self, fault: &FaultTransition<'_>) -> String;
 
     /// Saves any counters that the next injection or heal would reset.
-    fn save_counters(&self) -> Work<'_, ()> {
+    fn save_counters(&self) -> InjectorFuture<'_, ()> {
         Box::pin(async { Ok(()) })
     }
 
     /// Applies this injector's part of `update`.
-    fn apply<'a>(&'a self, _update: &'a mut Update) -> Work<'a, ()> {
+    fn apply<'a>(&'a self, _update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
     /// Completes work that must wait until all injectors have applied their parts. Injectors are
     /// called in reverse order.
-    fn finish<'a>(&'a self, _update: &'a mut Update) -> Work<'a, ()> {
+    fn finish<'a>(&'a self, _update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
     /// Probes whether a fault that was just applied took effect.
-    fn verify_injected<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Probe> {
-        Box::pin(async { Ok(fault.injected()) })
+    fn verify_injected<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, StageProbe> {
+        Box::pin(async { Ok(fault.injection_probe()) })
     }
 
     /// Keeps a fault active until `until`.
-    fn hold<'a>(&'a self, _resolved: &'a Resolved, until: Instant) -> Work<'a, ()> {
+    fn hold<'a>(&'a self, _resolved: &'a ResolvedFault, until: Instant) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             sleep_until(until).await;
             Ok(())
@@ -108,74 +114,93 @@ pub(super) trait Injector: Send + Sync {
 
     /// Probes, just before the heal, whether a fault stayed active throughout. Returns no evidence
     /// if the probe at injection is sufficient.
-    fn verify_held<'a>(&'a self, _resolved: &'a Resolved, _now: &'a State) -> Work<'a, Vec<Proof>> {
+    fn verify_held<'a>(
+        &'a self,
+        _resolved: &'a ResolvedFault,
+        _state: &'a DesiredState,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Probes whether a fault that was just healed is gone. Returns `None` if it is not gone yet
-    /// and [`Membership::sweep`] will remove it.
-    fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>>;
+    /// and [`MembershipInjector::reconcile`] will remove it.
+    fn verify_healed<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, Option<StageProbe>>;
 
     /// Probes whether the faults that were healed together are all gone.
-    fn verify_all_healed<'a>(&'a self, _update: &'a mut Update) -> Work<'a, Vec<Proof>> {
+    fn verify_all_healed<'a>(
+        &'a self,
+        _update: &'a mut StateUpdate,
+    ) -> InjectorFuture<'a, Vec<ProbeEvidence>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Describes any fault that is still present although all faults should be healed.
-    fn find_leftover(&self) -> Work<'_, Option<String>> {
+    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async { Ok(None) })
     }
 }
 
 /// A change of the desired state, and the evidence collected while it was applied.
 #[derive(Default)]
-pub(super) struct Update {
+pub(super) struct StateUpdate {
     /// The desired state before the update.
-    pub(super) before: State,
+    pub(super) before: DesiredState,
     /// The desired state after the update.
-    pub(super) after: State,
+    pub(super) after: DesiredState,
     /// The difference between `before` and `after`.
-    pub(super) change: Change,
+    pub(super) change: StateTransition,
     /// The link configuration that was applied, if the links changed.
-    pub(super) links: Option<squall_nemeses::links::Applied>,
+    pub(super) links: Option<squall_nemeses::link_control::AppliedLinks>,
     /// Probe state set up before the link change, with which its effect is verified.
-    pub(super) prepared: Prepared,
+    pub(super) prepared: PreparedConnections,
     /// The clock settings that were applied, by node.
-    pub(super) clocks: BTreeMap<String, clock::Set>,
+    pub(super) clocks: BTreeMap<String, clock::ClockChange>,
     /// The disks whose power is cut once their nodes have been killed.
     pub(super) power_cuts: PowerCuts,
     /// Probe evidence from all other mechanisms.
-    pub(super) proofs: Vec<Proof>,
+    pub(super) evidence: Vec<ProbeEvidence>,
 }
 
 /// A fault that was just injected or healed and is about to be verified.
-pub(super) struct Transition<'a> {
+pub(super) struct FaultTransition<'a> {
     /// The fault's number in the schedule.
     pub(super) id: u64,
-    pub(super) part: Part,
+    pub(super) mechanism: FaultMechanism,
     /// The fault with its concrete targets.
-    pub(super) resolved: &'a Resolved,
+    pub(super) resolved: &'a ResolvedFault,
     /// The state change caused by the injection or heal.
-    pub(super) update: Update,
+    pub(super) update: StateUpdate,
     /// Lock on the active faults, so that no other fault changes the state before this one is
     /// verified.
-    pub(super) world: Option<MutexGuard<'a, World>>,
+    pub(super) guard: Option<MutexGuard<'a, ActiveFaults>>,
 }
 
-impl Transition<'_> {
+impl FaultTransition<'_> {
     /// Lets other faults proceed. Call it before a verification that may take long.
-    pub(super) fn release_world(&mut self) {
-        self.world = None;
+    pub(super) fn release_lock(&mut self) {
+        self.guard = None;
     }
 
     /// Takes the collected evidence and combines it into the probe result of an injection.
-    pub(super) fn injected(&mut self) -> Probe {
-        Probe::of_injection(self.part, self.resolved, std::mem::take(&mut self.update.proofs))
+    pub(super) fn injection_probe(&mut self) -> StageProbe {
+        StageProbe::from_injection(
+            self.mechanism,
+            self.resolved,
+            std::mem::take(&mut self.update.evidence),
+        )
     }
 
     /// Takes the collected evidence and combines it into the probe result of a heal. `reason`
     /// explains why a node has no evidence.
-    pub(super) fn healed(&mut self, reason: &str) -> Probe {
-        Probe::of_heal(self.part, self.resolved, std::mem::take(&mut self.update.proofs), reason)
+    pub(super) fn heal_probe(&mut self, reason: &str) -> StageProbe {
+        StageProbe::from_heal(
+            self.mechanism,
+            self.resolved,
+            std::mem::take(&mut self.update.evidence),
+            reason,
+        )
     }
 }

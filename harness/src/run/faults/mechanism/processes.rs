@@ -4,109 +4,115 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use squall_nemeses::process::{self, Paused};
-use squall_nemeses::{Mechanism as Part, Proof};
+use squall_nemeses::process::{self, PauseReport};
+use squall_nemeses::{FaultMechanism, ProbeEvidence};
 use tokio::time::Instant;
 
-use super::{Injector, Transition, Update, Work};
-use crate::run::cluster::Cluster;
-use crate::run::faults::blocking;
-use crate::run::faults::probe::{Probe, Seen};
+use super::{FaultTransition, Injector, InjectorFuture, StateUpdate};
+use crate::run::cluster::NodeCluster;
+use crate::run::faults::probe::{FaultObservation, StageProbe};
+use crate::run::faults::run_blocking;
 
 /// Timeout for a signal's effect to show in `/proc`. It takes milliseconds on an idle machine; the
 /// rest allows for load.
-const SIGNAL_BOUND: Duration = Duration::from_secs(5);
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for restarted nodes to report their incarnations. If another fault delays a node's
 /// response, its running process is accepted as evidence.
-const ANSWER_BOUND: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time each node gets to respond, even if earlier nodes used up `RESPONSE_TIMEOUT`.
-const ANSWER_BOUND_LEAST: Duration = Duration::from_millis(200);
+const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Injects process faults: kills, restarts, pauses and resumes nodes.
-pub(super) struct Processes {
-    cluster: Arc<Cluster>,
+pub(super) struct ProcessInjector {
+    cluster: Arc<NodeCluster>,
 }
 
-impl Processes {
-    pub(super) fn new(cluster: &Arc<Cluster>) -> Processes {
-        Processes { cluster: Arc::clone(cluster) }
+impl ProcessInjector {
+    pub(super) fn new(cluster: &Arc<NodeCluster>) -> ProcessInjector {
+        ProcessInjector { cluster: Arc::clone(cluster) }
     }
 
-    async fn signal(
+    async fn signal_node(
         &self,
         node: &str,
-        act: impl FnOnce(u32, Duration) -> squall_nemeses::Result<Paused> + Send + 'static,
-    ) -> Result<Option<Proof>> {
+        act: impl FnOnce(u32, Duration) -> squall_nemeses::Result<PauseReport> + Send + 'static,
+    ) -> Result<Option<ProbeEvidence>> {
         let Some(init_pid) = self.cluster.target(node).init_pid else {
             return Ok(None);
         };
-        match blocking(move || Ok(act(init_pid, SIGNAL_BOUND)?)).await {
-            Ok(paused) => Ok(Some(Proof::from(paused).on(node))),
+        match run_blocking(move || Ok(act(init_pid, SIGNAL_TIMEOUT)?)).await {
+            Ok(paused) => Ok(Some(ProbeEvidence::from(paused).with_node(node))),
             // The node exited on its own before the signal arrived. The exit watcher reports that.
             Err(_) if !self.cluster.is_running(node) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    async fn pause(&self, node: &str) -> Result<Option<Proof>> {
+    async fn pause(&self, node: &str) -> Result<Option<ProbeEvidence>> {
         let disk = self.cluster.disk(node).cloned();
         // A process blocked on disk I/O stops only once the request completes, but before it sees
         // the result.
-        let answer = move || {
+        let release_disk = move || {
             if let Some(disk) = disk {
                 disk.release();
             }
         };
-        self.signal(node, move |init_pid, bound| process::pause_and(init_pid, bound, answer)).await
+        self.signal_node(node, move |init_pid, bound| {
+            process::pause_and(init_pid, bound, release_disk)
+        })
+        .await
     }
 }
 
-impl Injector for Processes {
-    fn parts(&self) -> &'static [Part] {
-        &[Part::Life, Part::Motion]
+impl Injector for ProcessInjector {
+    fn mechanisms(&self) -> &'static [FaultMechanism] {
+        &[FaultMechanism::Life, FaultMechanism::Motion]
     }
 
-    fn back_end(&self, fault: &Transition<'_>) -> String {
-        if fault.part == Part::Motion { "sigstop" } else { "sigkill" }.to_owned()
+    fn back_end(&self, fault: &FaultTransition<'_>) -> String {
+        if fault.mechanism == FaultMechanism::Motion { "sigstop" } else { "sigkill" }.to_owned()
     }
 
-    fn apply<'a>(&'a self, update: &'a mut Update) -> Work<'a, ()> {
+    fn apply<'a>(&'a self, update: &'a mut StateUpdate) -> InjectorFuture<'a, ()> {
         Box::pin(async move {
             for node in &update.change.kill {
                 let power_stays = !update.change.cuts_of_power.contains_key(node);
-                update.proofs.extend(kill(&self.cluster, node, power_stays).await?);
+                update.evidence.extend(kill_node(&self.cluster, node, power_stays).await?);
             }
             for node in &update.change.resume {
-                update.proofs.extend(self.signal(node, process::resume).await?);
+                update.evidence.extend(self.signal_node(node, process::resume).await?);
             }
             for node in &update.change.restart {
                 self.cluster.start(node).await?;
             }
             for node in &update.change.pause {
-                update.proofs.extend(self.pause(node).await?);
+                update.evidence.extend(self.pause(node).await?);
             }
             Ok(())
         })
     }
 
-    fn verify_healed<'a>(&'a self, fault: &'a mut Transition<'_>) -> Work<'a, Option<Probe>> {
+    fn verify_healed<'a>(
+        &'a self,
+        fault: &'a mut FaultTransition<'_>,
+    ) -> InjectorFuture<'a, Option<StageProbe>> {
         Box::pin(async {
-            if fault.part == Part::Motion {
+            if fault.mechanism == FaultMechanism::Motion {
                 // No process was resumed: the node has been killed, or another fault still pauses
                 // it.
-                return Ok(Some(fault.healed("the node is no longer paused by this fault")));
+                return Ok(Some(fault.heal_probe("the node is no longer paused by this fault")));
             }
-            Ok(Some(prove_returns(&self.cluster, fault).await))
+            Ok(Some(verify_restarts(&self.cluster, fault).await))
         })
     }
 
-    fn find_leftover(&self) -> Work<'_, Option<String>> {
+    fn find_leftover(&self) -> InjectorFuture<'_, Option<String>> {
         Box::pin(async {
             for member in self.cluster.nodes() {
                 let Some(init_pid) = self.cluster.target(&member.id).init_pid else { continue };
                 let is_paused = move || Ok(process::is_paused(init_pid)?);
                 let stays_paused =
-                    blocking(move || holds_throughout(SIGNAL_BOUND, is_paused)).await;
+                    run_blocking(move || holds_throughout(SIGNAL_TIMEOUT, is_paused)).await;
                 if stays_paused.context("cannot read the state of the node's processes")? {
                     return Ok(Some(format!("all processes of {} are still paused", member.id)));
                 }
@@ -133,11 +139,11 @@ fn holds_throughout(bound: Duration, mut condition: impl FnMut() -> Result<bool>
 
 /// Kills a node, if it is running, and waits for it to exit. Its pending disk requests are carried
 /// out if `power_stays`, and discarded otherwise.
-pub(in crate::run::faults) async fn kill(
-    cluster: &Cluster,
+pub(in crate::run::faults) async fn kill_node(
+    cluster: &NodeCluster,
     node: &str,
     power_stays: bool,
-) -> Result<Option<Proof>> {
+) -> Result<Option<ProbeEvidence>> {
     let Some(init_pid) = cluster.target(node).init_pid else {
         return Ok(None);
     };
@@ -145,45 +151,59 @@ pub(in crate::run::faults) async fn kill(
     let disk = cluster.disk(node).cloned();
     // A process blocked on a FUSE request dies only once the request is answered (fuse(4)), but
     // before it sees the reply.
-    let answer = move || match disk {
+    let release_disk = move || match disk {
         Some(disk) if power_stays => disk.release_killed(),
         Some(disk) => disk.turn_off(),
         None => {}
     };
-    let killed = blocking(move || Ok(process::kill_and(init_pid, SIGNAL_BOUND, answer)?)).await?;
-    cluster.wait_gone(node, SIGNAL_BOUND).await?;
-    Ok(Some(Proof::from(killed).on(node)))
+    let killed =
+        run_blocking(move || Ok(process::kill_and(init_pid, SIGNAL_TIMEOUT, release_disk)?))
+            .await?;
+    cluster.wait_for_exit(node, SIGNAL_TIMEOUT).await?;
+    Ok(Some(ProbeEvidence::from(killed).with_node(node)))
 }
 
 /// Verifies that all nodes killed by `fault` have restarted. Releases the lock on the active faults
 /// first, because nodes may be slow to respond.
-pub(super) async fn prove_returns(cluster: &Cluster, fault: &mut Transition<'_>) -> Probe {
-    fault.release_world();
-    let until = Instant::now() + ANSWER_BOUND;
+pub(super) async fn verify_restarts(
+    cluster: &NodeCluster,
+    fault: &mut FaultTransition<'_>,
+) -> StageProbe {
+    fault.release_lock();
+    let until = Instant::now() + RESPONSE_TIMEOUT;
     let mut seen = Vec::new();
     for node in &fault.resolved.nodes {
         let still_down = fault.update.after.down.contains(node);
-        seen.push(prove_return(cluster, node, still_down, until).await);
+        seen.push(verify_restart(cluster, node, still_down, until).await);
     }
-    Probe::of_all(seen)
+    StageProbe::from_observations(seen)
 }
 
 /// Verifies that a node has restarted, using its incarnation number if it reports one.
-async fn prove_return(cluster: &Cluster, node: &str, still_down: bool, until: Instant) -> Seen {
+async fn verify_restart(
+    cluster: &NodeCluster,
+    node: &str,
+    still_down: bool,
+    deadline: Instant,
+) -> FaultObservation {
     if cluster.has_departed(node) {
-        return Seen::nothing_of(node, true, "the node has left the cluster in the meantime");
+        return FaultObservation::no_effect_on(
+            node,
+            true,
+            "the node has left the cluster in the meantime",
+        );
     }
     if still_down {
-        return Seen::nothing_of(node, true, "another fault keeps the node down");
+        return FaultObservation::no_effect_on(node, true, "another fault keeps the node down");
     }
     // The launch already confirmed that the program runs. It may have exited since, either on its
     // own (reported separately) or through the next fault, so only check that the incarnation is
     // new, if the system reports one.
-    let bound = (until - Instant::now()).max(ANSWER_BOUND_LEAST);
-    let status = cluster.ask_ready(node, bound).await;
+    let bound = (deadline - Instant::now()).max(MIN_RESPONSE_TIMEOUT);
+    let status = cluster.poll_until_ready(node, bound).await;
     let incarnation = status.ok().and_then(|status| status.incarnation);
-    let ok = cluster.saw_incarnation(node, incarnation);
-    Seen::Returned { ok, node: node.to_owned(), launched: true, incarnation }
+    let ok = cluster.record_incarnation(node, incarnation);
+    FaultObservation::Returned { ok, node: node.to_owned(), launched: true, incarnation }
 }
 
 #[cfg(test)]

@@ -7,30 +7,30 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use squall_nemeses::{Answered, Change, Proof};
+use squall_nemeses::{ProbeEvidence, StateTransition, SystemResponse};
 use tokio::time::Instant;
 
-use super::Membership;
-use crate::systems::{Ask, Asked, Member, Standing};
+use super::MembershipInjector;
+use crate::systems::{AdminRequestOutcome, Member, MembershipView, SystemFuture};
 
 /// Time after which an unconfirmed request counts as a skipped fault; allows a few elections.
-pub(crate) const INJECT_BOUND: Duration = Duration::from_secs(2);
+pub(crate) const INJECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a healing request. A healed cluster elects a leader within a second, but a returning
 /// node must catch up first.
-pub(crate) const HEAL_BOUND: Duration = Duration::from_secs(10);
+pub(crate) const HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Failure message for a request that has no leader to go to.
 pub(crate) const NO_LEADER: &str = "no node reports itself as the leader";
 
-pub(crate) const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A membership or leadership request to the system under test.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SystemRequest {
     /// Adds and removes members in one request.
-    Members { add: Vec<String>, remove: Vec<String> },
+    ChangeMembers { add: Vec<String>, remove: Vec<String> },
     /// Transfers leadership to the named node.
-    Lead(String),
+    TransferLeadership(String),
 }
 
 /// Cluster membership as reported by a leader.
@@ -44,79 +44,90 @@ pub(crate) struct MemberList<'a, T> {
 }
 
 impl<T: AsRef<str>> MemberList<'_, T> {
-    pub(crate) fn votes(&self, node: &str) -> bool {
+    pub(crate) fn is_voter(&self, node: &str) -> bool {
         self.voters.iter().any(|voter| voter.as_ref() == node)
     }
 
-    pub(crate) fn has(&self, node: &str) -> bool {
-        self.votes(node) || self.learners.iter().any(|learner| learner.as_ref() == node)
+    pub(crate) fn contains(&self, node: &str) -> bool {
+        self.is_voter(node) || self.learners.iter().any(|learner| learner.as_ref() == node)
     }
 }
 
 impl SystemRequest {
     /// Returns the requests needed for `change`, in order. Additions and removals form a single
     /// request, so that a system that supports both at once has no intermediate membership.
-    pub(crate) fn of(change: &Change) -> Vec<SystemRequest> {
+    pub(crate) fn from_change(change: &StateTransition) -> Vec<SystemRequest> {
         let names = |one: &BTreeSet<String>, other: &BTreeSet<String>| {
             one.union(other).cloned().collect::<Vec<_>>()
         };
         let (add, remove) =
             (names(&change.add, &change.join), names(&change.remove, &change.leave));
         let members = (!add.is_empty() || !remove.is_empty())
-            .then_some(SystemRequest::Members { add, remove });
-        members.into_iter().chain(change.transfer.clone().map(SystemRequest::Lead)).collect()
+            .then_some(SystemRequest::ChangeMembers { add, remove });
+        members
+            .into_iter()
+            .chain(change.transfer.clone().map(SystemRequest::TransferLeadership))
+            .collect()
     }
 
     /// Returns whether the leader's view shows the request as applied and final.
-    pub(crate) fn holds<T: AsRef<str>>(&self, leader: &str, list: &MemberList<'_, T>) -> bool {
+    pub(crate) fn is_applied<T: AsRef<str>>(&self, leader: &str, list: &MemberList<'_, T>) -> bool {
         match self {
-            SystemRequest::Members { add, remove } => {
-                let is_out = |node: &String| !list.has(node);
+            SystemRequest::ChangeMembers { add, remove } => {
+                let is_out = |node: &String| !list.contains(node);
                 !list.changing
-                    && add.iter().all(|node| list.votes(node))
+                    && add.iter().all(|node| list.is_voter(node))
                     && remove.iter().all(is_out)
             }
-            SystemRequest::Lead(node) => leader == node,
+            SystemRequest::TransferLeadership(node) => leader == node,
         }
     }
 
     /// Returns the part of the request that is not yet applied. A leader would refuse the whole
     /// request if it repeated an applied part.
-    pub(crate) fn rest<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> SystemRequest {
+    pub(crate) fn unapplied_part<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> SystemRequest {
         match self {
-            SystemRequest::Members { add, remove } => SystemRequest::Members {
-                add: add.iter().filter(|node| !list.votes(node)).cloned().collect(),
-                remove: remove.iter().filter(|node| list.has(node)).cloned().collect(),
+            SystemRequest::ChangeMembers { add, remove } => SystemRequest::ChangeMembers {
+                add: add.iter().filter(|node| !list.is_voter(node)).cloned().collect(),
+                remove: remove.iter().filter(|node| list.contains(node)).cloned().collect(),
             },
             lead => lead.clone(),
         }
     }
 }
 
-impl Standing {
-    pub(crate) fn members(&self) -> MemberList<'_, String> {
+impl MembershipView {
+    pub(crate) fn member_list(&self) -> MemberList<'_, String> {
         MemberList { voters: &self.voters, learners: &self.learners, changing: self.changing }
     }
 }
 
-impl Membership {
+impl MembershipInjector {
     /// Sends each request needed for `change`, retrying each for up to `timeout`.
-    pub(crate) async fn ask_system(&self, change: &Change, bound: Duration) -> Vec<Proof> {
+    pub(crate) async fn send_requests(
+        &self,
+        change: &StateTransition,
+        timeout: Duration,
+    ) -> Vec<ProbeEvidence> {
         let mut proofs = Vec::new();
-        for request in SystemRequest::of(change) {
-            proofs.push(Proof::from(self.ask_until(&request, bound).await));
+        for request in SystemRequest::from_change(change) {
+            proofs.push(ProbeEvidence::from(self.retry_request(&request, timeout).await));
         }
         proofs
     }
 
-    pub(crate) async fn ask_until(&self, request: &SystemRequest, bound: Duration) -> Answered {
+    pub(crate) async fn retry_request(
+        &self,
+        request: &SystemRequest,
+        timeout: Duration,
+    ) -> SystemResponse {
         let began = Instant::now();
-        let mut said = String::from(NO_LEADER);
+        let mut message = String::from(NO_LEADER);
         let mut ok = false;
-        while !ok && began.elapsed() < bound {
-            if let Some((leader, standing)) = self.newest_leader().await {
-                if request.holds(&leader.id, &standing.members()) {
-                    (ok, said) = (
+        while !ok && began.elapsed() < timeout {
+            if let Some((leader, status)) = self.find_current_leader().await {
+                if request.is_applied(&leader.id, &status.member_list()) {
+                    (ok, message) = (
                         true,
                         format!(
                             "the leader {} reports that the requested change is in effect",
@@ -125,60 +136,68 @@ impl Membership {
                     );
                     break;
                 }
-                said = match self.ask_leader(&leader, &request.rest(&standing.members())).await {
-                    Asked::Done => {
+                message = match self
+                    .send_to_leader(&leader, &request.unapplied_part(&status.member_list()))
+                    .await
+                {
+                    AdminRequestOutcome::Done => {
                         ok = true;
                         format!("{} carried out the request", leader.id)
                     }
-                    Asked::NotYet(why) | Asked::Refused(why) => {
+                    AdminRequestOutcome::NotYet(why) | AdminRequestOutcome::Refused(why) => {
                         format!("{} refused the request: {why}", leader.id)
                     }
-                    Asked::Unknown(why) => {
+                    AdminRequestOutcome::Unknown(why) => {
                         format!("{} did not confirm the request: {why}", leader.id)
                     }
                 };
             }
             if !ok {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
-        Answered {
+        SystemResponse {
             ok,
-            said,
+            said: message,
             duration_us: u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX),
         }
     }
 
-    async fn ask_leader(&self, leader: &Member, request: &SystemRequest) -> Asked {
+    async fn send_to_leader(
+        &self,
+        leader: &Member,
+        request: &SystemRequest,
+    ) -> AdminRequestOutcome {
         let system = self.cluster.system();
         match request {
-            SystemRequest::Members { add, remove } if add.is_empty() && remove.is_empty() => {
-                Asked::Unknown("a membership change is still in progress".into())
+            SystemRequest::ChangeMembers { add, remove } if add.is_empty() && remove.is_empty() => {
+                AdminRequestOutcome::Unknown("a membership change is still in progress".into())
             }
-            SystemRequest::Members { add, remove } => {
+            SystemRequest::ChangeMembers { add, remove } => {
                 let members = |names: &[String]| {
                     names.iter().map(|name| self.cluster.member(name).clone()).collect::<Vec<_>>()
                 };
                 let (add, remove) = (members(add), members(remove));
-                twice(|| system.change_members(leader, &add, &remove)).await
+                send_twice(|| system.change_members(leader, &add, &remove)).await
             }
-            SystemRequest::Lead(node) => system.transfer(leader, self.cluster.member(node)).await,
+            SystemRequest::TransferLeadership(node) => {
+                system.transfer(leader, self.cluster.member(node)).await
+            }
         }
     }
 
     /// Returns the self-declared leader with the highest term. A partitioned former leader may
     /// still claim leadership.
-    pub(crate) async fn newest_leader(&self) -> Option<(Member, Standing)> {
+    pub(crate) async fn find_current_leader(&self) -> Option<(Member, MembershipView)> {
         let cluster = &self.cluster;
-        let mut newest: Option<(Member, Standing)> = None;
+        let mut newest: Option<(Member, MembershipView)> = None;
         for member in cluster.nodes().iter().filter(|member| cluster.is_running(&member.id)) {
-            let Ok(Some(standing)) = cluster.system().standing(member).await else {
+            let Ok(Some(status)) = cluster.system().standing(member).await else {
                 continue;
             };
-            let standing = with_names(standing, cluster.nodes());
-            if standing.leads && newest.as_ref().is_none_or(|(_, known)| standing.term > known.term)
-            {
-                newest = Some((member.clone(), standing));
+            let status = resolve_member_names(status, cluster.nodes());
+            if status.leads && newest.as_ref().is_none_or(|(_, known)| status.term > known.term) {
+                newest = Some((member.clone(), status));
             }
         }
         newest
@@ -186,24 +205,29 @@ impl Membership {
 }
 
 /// Replaces the member addresses in `status` with node names.
-fn with_names(standing: Standing, nodes: &[Member]) -> Standing {
+fn resolve_member_names(status: MembershipView, nodes: &[Member]) -> MembershipView {
     let name = |voter: String| {
         let found = nodes.iter().find(|node| node.address.to_string() == voter);
         found.map_or(voter, |node| node.id.clone())
     };
-    Standing {
-        voters: standing.voters.into_iter().map(name).collect(),
-        learners: standing.learners.into_iter().map(name).collect(),
-        ..standing
+    MembershipView {
+        voters: status.voters.into_iter().map(name).collect(),
+        learners: status.learners.into_iter().map(name).collect(),
+        ..status
     }
 }
 
 /// Sends the same request twice concurrently, like an impatient client. The system must not start
 /// the second change before the first is decided.
-async fn twice<'a>(ask: impl Fn() -> Ask<'a, Asked>) -> Asked {
-    match tokio::join!(ask(), ask()) {
-        (Asked::Done, _) | (_, Asked::Done) => Asked::Done,
-        (unknown @ Asked::Unknown(_), _) | (_, unknown @ Asked::Unknown(_)) => unknown,
+async fn send_twice<'a>(
+    send: impl Fn() -> SystemFuture<'a, AdminRequestOutcome>,
+) -> AdminRequestOutcome {
+    match tokio::join!(send(), send()) {
+        (AdminRequestOutcome::Done, _) | (_, AdminRequestOutcome::Done) => {
+            AdminRequestOutcome::Done
+        }
+        (unknown @ AdminRequestOutcome::Unknown(_), _)
+        | (_, unknown @ AdminRequestOutcome::Unknown(_)) => unknown,
         (refused, _) => refused,
     }
 }
@@ -214,40 +238,44 @@ mod tests {
 
     fn members(add: &[&str], remove: &[&str]) -> SystemRequest {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        SystemRequest::Members { add: names(add), remove: names(remove) }
+        SystemRequest::ChangeMembers { add: names(add), remove: names(remove) }
     }
 
     const LIST: MemberList<'_, &str> =
         MemberList { voters: &["n1", "n3"], learners: &["n4"], changing: false };
 
     #[test]
-    fn a_request_holds_when_a_leader_shows_it() {
-        let holds = |request: SystemRequest| request.holds("n1", &LIST);
+    fn a_request_is_applied_when_a_leader_reports_it() {
+        let holds = |request: SystemRequest| request.is_applied("n1", &LIST);
         assert!(holds(members(&[], &["n2"])) && !holds(members(&[], &["n3"])));
         assert!(holds(members(&["n3"], &[])) && !holds(members(&["n2"], &[])));
         assert!(holds(members(&["n3"], &["n2"])) && !holds(members(&["n3"], &["n1"])));
         assert!(
-            holds(SystemRequest::Lead("n1".into())) && !holds(SystemRequest::Lead("n3".into()))
+            holds(SystemRequest::TransferLeadership("n1".into()))
+                && !holds(SystemRequest::TransferLeadership("n3".into()))
         );
         assert!(!holds(members(&["n4"], &[])), "it learns, and does not vote");
         assert!(!holds(members(&[], &["n4"])), "it is still served");
         let changing = MemberList { changing: true, ..LIST };
-        assert!(!members(&["n3"], &[]).holds("n1", &changing), "it may still be taken back");
+        assert!(!members(&["n3"], &[]).is_applied("n1", &changing), "it may still be taken back");
     }
 
     #[test]
-    fn a_leader_is_asked_only_for_what_it_does_not_show() {
+    fn only_the_unapplied_part_is_requested() {
         assert_eq!(
-            members(&["n3", "n4", "n5"], &["n1", "n2"]).rest(&LIST),
+            members(&["n3", "n4", "n5"], &["n1", "n2"]).unapplied_part(&LIST),
             members(&["n4", "n5"], &["n1"])
         );
-        assert_eq!(members(&["n3"], &[]).rest(&LIST), members(&[], &[]));
+        assert_eq!(members(&["n3"], &[]).unapplied_part(&LIST), members(&[], &[]));
     }
 
     #[tokio::test]
-    async fn of_two_answers_the_one_that_binds_counts() {
-        let (done, refused, unknown) =
-            (Asked::Done, Asked::Refused("no".into()), Asked::Unknown("late".into()));
+    async fn done_beats_unknown_which_beats_refused() {
+        let (done, refused, unknown) = (
+            AdminRequestOutcome::Done,
+            AdminRequestOutcome::Refused("no".into()),
+            AdminRequestOutcome::Unknown("late".into()),
+        );
         for (one, other, expected) in [
             (&done, &refused, &done),
             (&refused, &done, &done),
@@ -256,45 +284,45 @@ mod tests {
             (&refused, &refused, &refused),
         ] {
             let answers = std::cell::RefCell::new(vec![other.clone(), one.clone()]);
-            let ask = || -> Ask<'_, Asked> {
+            let ask = || -> SystemFuture<'_, AdminRequestOutcome> {
                 let answer = answers.borrow_mut().pop().expect("it is asked twice");
                 Box::pin(async move { answer })
             };
-            assert_eq!(twice(ask).await, *expected);
+            assert_eq!(send_twice(ask).await, *expected);
         }
     }
 
     #[test]
-    fn a_change_is_as_many_requests_as_it_says() {
-        assert!(SystemRequest::of(&Change::default()).is_empty());
-        let change = Change {
+    fn a_change_maps_to_membership_and_transfer_requests() {
+        assert!(SystemRequest::from_change(&StateTransition::default()).is_empty());
+        let change = StateTransition {
             remove: BTreeSet::from(["n2".into()]),
             transfer: Some("n3".into()),
-            ..Change::default()
+            ..StateTransition::default()
         };
         assert_eq!(
-            SystemRequest::of(&change),
-            [members(&[], &["n2"]), SystemRequest::Lead("n3".into())]
+            SystemRequest::from_change(&change),
+            [members(&[], &["n2"]), SystemRequest::TransferLeadership("n3".into())]
         );
-        let replaced = Change {
+        let replaced = StateTransition {
             remove: BTreeSet::from(["n2".into()]),
             join: BTreeSet::from(["n4".into()]),
-            ..Change::default()
+            ..StateTransition::default()
         };
-        assert_eq!(SystemRequest::of(&replaced), [members(&["n4"], &["n2"])]);
+        assert_eq!(SystemRequest::from_change(&replaced), [members(&["n4"], &["n2"])]);
     }
 
     #[test]
-    fn who_told_no_name_yet_is_known_by_the_address() {
+    fn addresses_are_resolved_to_node_names() {
         let node = |id: &str, last| Member { id: id.into(), address: [10, 77, 0, last].into() };
-        let standing = Standing {
+        let status = MembershipView {
             leads: true,
             term: 1,
             voters: vec!["n1".into(), "10.77.0.4".into()],
             learners: vec!["10.77.0.5".into()],
             changing: false,
         };
-        let named = with_names(standing, &[node("n1", 1), node("n4", 4), node("n5", 5)]);
+        let named = resolve_member_names(status, &[node("n1", 1), node("n4", 4), node("n5", 5)]);
         assert_eq!(
             (named.voters, named.learners),
             (vec!["n1".into(), "n4".into()], vec!["n5".to_owned()])

@@ -9,43 +9,50 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Result;
-use squall_nemeses::Change;
+use squall_nemeses::StateTransition;
 use tokio::task::JoinSet;
 
-use super::Membership;
-use super::requests::{INJECT_BOUND, SystemRequest};
-use crate::systems::{Asked, Joining, Member};
+use super::MembershipInjector;
+use super::requests::{INJECT_TIMEOUT, SystemRequest};
+use crate::systems::{AdminRequestOutcome, JoinMode, Member};
 
 /// A removal request that was sent to a partitioned leader.
-pub(in crate::run::faults) struct Secession {
+pub(in crate::run::faults) struct SecessionRequest {
     leader: String,
     /// Members that the leader was asked to remove.
     others: BTreeSet<String>,
     /// The request's task, aborted when this value is dropped.
-    request: JoinSet<Asked>,
+    request: JoinSet<AdminRequestOutcome>,
 }
 
-impl Membership {
+impl MembershipInjector {
     /// Asks `leader` once to remove the other members. Does not wait or retry, because the leader
     /// will soon step down.
-    pub(in crate::run::faults) fn secede(self: &Arc<Self>, leader: &str) -> Secession {
+    pub(in crate::run::faults) fn request_secession(
+        self: &Arc<Self>,
+        leader: &str,
+    ) -> SecessionRequest {
         let joining = self.cluster.system().joining();
-        let n_at_once = if joining == Joining::Announced { 1 } else { usize::MAX };
+        let n_at_once = if joining == JoinMode::Announced { 1 } else { usize::MAX };
         let others = self.cluster.members().iter().filter(|member| member.id != leader);
         let others: Vec<Member> = others.take(n_at_once).cloned().collect();
         // The request may take effect at any later time, so recheck these nodes after the fault
         // phase.
-        others.iter().for_each(|other| self.cluster.record(&other.id, |node| node.touch()));
+        others
+            .iter()
+            .for_each(|other| self.cluster.with_state(&other.id, |node| node.mark_targeted()));
         let names = others.iter().map(|other| other.id.clone()).collect();
-        let (membership, asked) = (Arc::clone(self), self.cluster.member(leader).clone());
+        let (membership, target) = (Arc::clone(self), self.cluster.member(leader).clone());
         let mut request = JoinSet::new();
         request.spawn(async move {
             match (joining, others.as_slice()) {
-                (Joining::Announced, [other]) => membership.remove(&asked, &other.id).await,
-                _ => membership.cluster.system().change_members(&asked, &[], &others).await,
+                (JoinMode::Announced, [other]) => {
+                    membership.request_removal(&target, &other.id).await
+                }
+                _ => membership.cluster.system().change_members(&target, &[], &others).await,
             }
         });
-        Secession { leader: leader.to_owned(), others: names, request }
+        SecessionRequest { leader: leader.to_owned(), others: names, request }
     }
 
     /// Re-adds the members that the request removed and transfers leadership back to the node that
@@ -53,23 +60,30 @@ impl Membership {
     ///
     /// # Errors
     /// If a process cannot be started or stopped.
-    pub(in crate::run::faults) async fn reunite(&self, secession: Secession) -> Result<String> {
-        let Secession { leader, mut others, mut request } = secession;
+    pub(in crate::run::faults) async fn undo_secession(
+        &self,
+        secession: SecessionRequest,
+    ) -> Result<String> {
+        let SecessionRequest { leader, mut others, mut request } = secession;
         let answer = match request.join_next().await.transpose()? {
-            Some(Asked::Done) => "carried out the membership change".to_owned(),
-            Some(Asked::NotYet(why) | Asked::Refused(why)) => {
+            Some(AdminRequestOutcome::Done) => "carried out the membership change".to_owned(),
+            Some(AdminRequestOutcome::NotYet(why) | AdminRequestOutcome::Refused(why)) => {
                 format!("refused the membership change: {why}")
             }
-            Some(Asked::Unknown(why)) => format!("did not confirm the membership change: {why}"),
+            Some(AdminRequestOutcome::Unknown(why)) => {
+                format!("did not confirm the membership change: {why}")
+            }
             None => "was not sent the membership change".to_owned(),
         };
-        let removed = self.world.lock().await.desired().removed;
+        let removed = self.active_faults.lock().await.desired().removed;
         others.retain(|other| !removed.contains(other));
-        self.restore(&Change { add: others, ..Change::default() }).await?;
+        self.restore(&StateTransition { add: others, ..StateTransition::default() }).await?;
         if !self.can_transfer {
             return Ok(format!("{leader} {answer}"));
         }
-        let led = self.ask_until(&SystemRequest::Lead(leader.clone()), INJECT_BOUND).await;
+        let led = self
+            .retry_request(&SystemRequest::TransferLeadership(leader.clone()), INJECT_TIMEOUT)
+            .await;
         let leads = if led.ok { "is the leader again" } else { "did not become the leader again" };
         Ok(format!("{leader} {answer}; it {leads}"))
     }

@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use squall_checker::sorting::{self, LightSort as _};
-use squall_nemeses::{Answered, Change, Proof, State};
+use squall_nemeses::{DesiredState, ProbeEvidence, StateTransition, SystemResponse};
 
-use super::Membership;
-use crate::run::faults::mechanism::processes::kill;
+use super::MembershipInjector;
+use crate::run::faults::mechanism::processes::kill_node;
 use crate::systems::Member;
 
 /// Time a removed node gets to exit on its own before it is killed.
-const EXIT_BOUND: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Membership {
+impl MembershipInjector {
     /// Returns the stopped spare nodes that no fault is using, those that never ran first.
-    pub(in crate::run::faults) fn free_spares(&self, now: &State) -> Vec<String> {
+    pub(in crate::run::faults) fn free_spares(&self, desired: &DesiredState) -> Vec<String> {
         let is_free = |spare: &&Member| {
-            let claimed = [&now.joined, &now.down, &now.paused];
+            let claimed = [&desired.joined, &desired.down, &desired.paused];
             !self.cluster.is_running(&spare.id)
                 && claimed.iter().all(|nodes| !nodes.contains(&spare.id))
         };
@@ -35,34 +35,34 @@ impl Membership {
     /// Removes from `change` the restarts of removed members, which rejoin without data, and of
     /// spare nodes that are already running or no longer needed. A leaving spare is still
     /// restarted: it may be a voter whom the others need to commit its removal.
-    pub(in crate::run::faults) fn without_departed(
+    pub(in crate::run::faults) fn without_needless_restarts(
         &self,
-        mut change: Change,
-        after: &State,
-    ) -> Change {
+        mut change: StateTransition,
+        after: &DesiredState,
+    ) -> StateTransition {
         let kill = &change.kill;
         change.restart.retain(|node| {
             let will_run = self.cluster.is_running(node) && !kill.contains(node);
-            let may_vote = after.joined.contains(node) || self.staying().contains(node);
+            let may_vote = after.joined.contains(node) || self.lock_active_spares().contains(node);
             let is_wanted = !self.cluster.is_spare(node) || (may_vote && !will_run);
-            is_wanted && !self.cluster.record(node, |node| node.is_out())
+            is_wanted && !self.cluster.with_state(node, |node| node.is_out())
         });
         change
     }
 
     /// Applies `change`, starting nodes before they are added and stopping them after removal.
-    pub(super) async fn move_started(
+    pub(super) async fn change_started_members(
         &self,
-        change: &Change,
-        bound: Duration,
-    ) -> Result<Vec<Proof>> {
+        change: &StateTransition,
+        timeout: Duration,
+    ) -> Result<Vec<ProbeEvidence>> {
         for node in &change.leave {
             self.cluster.expect_departure(node, true);
         }
         let newcomers: BTreeSet<&String> =
-            sorting::set(change.join.iter().filter(|node| !self.cluster.has_run(node)));
+            sorting::collect_set(change.join.iter().filter(|node| !self.cluster.has_run(node)));
         self.start_spares(&change.join).await?;
-        let mut proofs = self.ask_system(change, bound).await;
+        let mut proofs = self.send_requests(change, timeout).await;
         if proofs.iter().any(|proof| !proof.ok) {
             return Ok(proofs);
         }
@@ -70,10 +70,10 @@ impl Membership {
             let is_new = newcomers.contains(node);
             let how =
                 if is_new { "joined for the first time" } else { "rejoined with its old data" };
-            proofs.push(Proof::from(self.see_serving(node, how, bound).await));
+            proofs.push(ProbeEvidence::from(self.wait_until_serving(node, how, timeout).await));
         }
         for node in &change.leave {
-            proofs.extend(self.stop_gone(node).await?);
+            proofs.extend(self.kill_removed_node(node).await?);
         }
         Ok(proofs)
     }
@@ -82,48 +82,53 @@ impl Membership {
         for node in nodes.iter().filter(|node| !self.cluster.is_running(node)) {
             self.cluster.start(node).await?;
         }
-        self.staying().extend(nodes.iter().cloned());
+        self.lock_active_spares().extend(nodes.iter().cloned());
         Ok(())
     }
 
-    fn staying(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.staying.lock().expect("no holder of this lock panics")
+    fn lock_active_spares(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.active_spares.lock().expect("no holder of this lock panics")
     }
 
-    pub(super) async fn see_serving(&self, node: &str, how: &str, bound: Duration) -> Answered {
+    pub(super) async fn wait_until_serving(
+        &self,
+        node: &str,
+        how: &str,
+        timeout: Duration,
+    ) -> SystemResponse {
         let began = Instant::now();
-        let (ok, said) = match self.cluster.ask_ready(node, bound).await {
+        let (ok, message) = match self.cluster.poll_until_ready(node, timeout).await {
             Ok(_) => (true, format!("{node} {how}, and is now a voter and serves requests")),
             Err(why) => (
                 false,
                 format!("{node} was added to the cluster but does not serve requests: {why}"),
             ),
         };
-        Answered { ok, said, duration_us: micros(began.elapsed()) }
+        SystemResponse { ok, said: message, duration_us: saturating_micros(began.elapsed()) }
     }
 
     /// Waits for a removed node to exit, and kills it if it does not.
-    pub(super) async fn see_gone(&self, node: &str) -> Result<Option<Proof>> {
+    pub(super) async fn wait_for_removed_exit(&self, node: &str) -> Result<Option<ProbeEvidence>> {
         let began = Instant::now();
-        if self.cluster.wait_gone(node, EXIT_BOUND).await.is_err() {
-            return self.stop_gone(node).await;
+        if self.cluster.wait_for_exit(node, EXIT_TIMEOUT).await.is_err() {
+            return self.kill_removed_node(node).await;
         }
-        Ok(Some(Proof::from(Answered {
+        Ok(Some(ProbeEvidence::from(SystemResponse {
             ok: true,
             said: format!(
                 "{node} was removed from the cluster, and {}",
-                self.cluster.how_it_ended(node)
+                self.cluster.exit_description(node)
             ),
-            duration_us: micros(began.elapsed()),
+            duration_us: saturating_micros(began.elapsed()),
         })))
     }
 
     /// Kills a removed node. Returns `None` if the node is not running.
-    pub(super) async fn stop_gone(&self, node: &str) -> Result<Option<Proof>> {
+    pub(super) async fn kill_removed_node(&self, node: &str) -> Result<Option<ProbeEvidence>> {
         // Keep faults from killing or starting the node meanwhile.
-        let _world = self.world.lock().await;
-        self.staying().remove(node);
-        match kill(&self.cluster, node, true).await {
+        let _world = self.active_faults.lock().await;
+        self.lock_active_spares().remove(node);
+        match kill_node(&self.cluster, node, true).await {
             // The node exited on its own before the signal arrived.
             Err(_) if !self.cluster.is_running(node) => Ok(None),
             stopped => stopped,
@@ -131,6 +136,6 @@ impl Membership {
     }
 }
 
-pub(super) fn micros(duration: Duration) -> u64 {
+pub(super) fn saturating_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

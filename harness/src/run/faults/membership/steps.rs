@@ -8,23 +8,23 @@
 use std::collections::BTreeSet;
 
 use squall_checker::sorting::LightSort as _;
-use squall_nemeses::Change;
+use squall_nemeses::StateTransition;
 
 use super::requests::MemberList;
 
 /// The nodes that a membership change adds and removes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Goal {
+pub(super) struct MembershipGoal {
     /// Nodes that must become voters.
-    pub(super) enter: BTreeSet<String>,
+    pub(super) join: BTreeSet<String>,
     /// Nodes that must be removed.
     pub(super) leave: BTreeSet<String>,
 }
 
 /// The harness's knowledge of a node, in addition to the leader's member list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct NodeState {
-    pub(super) runs: bool,
+pub(super) struct MemberProcessState {
+    pub(super) is_running: bool,
     /// The incarnation in the member list has never been started.
     pub(super) never_ran: bool,
     /// The node was started as a member and has not served a request yet.
@@ -33,16 +33,16 @@ pub(super) struct NodeState {
     pub(super) is_kept_down: bool,
 }
 
-impl NodeState {
+impl MemberProcessState {
     /// Returns whether the node exited before it ever served, so that no fault will restart it.
-    pub(super) fn is_yet_to_run(self) -> bool {
-        self.never_served && !self.runs
+    pub(super) fn needs_restart(self) -> bool {
+        self.never_served && !self.is_running
     }
 }
 
 /// One step of a membership change, with the node it applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum MembershipStep {
     /// Adds the node as a learner. The node must not be running.
     Announce(String),
     /// Starts the node without data.
@@ -52,81 +52,97 @@ pub(super) enum Step {
     /// Promotes the learner to a voter.
     Promote(String),
     /// Transfers leadership to the node, so that the current leader can be removed.
-    Lead(String),
+    TransferLeadership(String),
     /// Removes the node from the cluster.
     Remove(String),
 }
 
-impl Goal {
-    pub(super) fn of(change: &Change) -> Goal {
-        Goal {
-            enter: change.add.union(&change.join).cloned().collect(),
+impl MembershipGoal {
+    pub(super) fn from_change(change: &StateTransition) -> MembershipGoal {
+        MembershipGoal {
+            join: change.add.union(&change.join).cloned().collect(),
             leave: change.remove.union(&change.leave).cloned().collect(),
         }
     }
 
     pub(super) fn is_reached<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
-        self.enter.iter().all(|node| list.votes(node))
-            && !self.leave.iter().any(|node| list.has(node))
+        self.join.iter().all(|node| list.is_voter(node))
+            && !self.leave.iter().any(|node| list.contains(node))
     }
 
     /// Returns whether a joining node is still a learner. No other node may join or leave then,
     /// because the learner must be started with the complete member list.
-    pub(super) fn is_under_way<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
-        self.enter.iter().any(|node| list.has(node) && !list.votes(node))
+    pub(super) fn has_pending_learner<T: AsRef<str>>(&self, list: &MemberList<'_, T>) -> bool {
+        self.join.iter().any(|node| list.contains(node) && !list.is_voter(node))
     }
 
     /// Returns the possible next steps in the order to try them. Additions come first, so that the
     /// cluster never shrinks more than necessary; removals follow, because a cluster may refuse
     /// additions until a dead member is removed. While a joining node is a learner, only its steps
     /// are returned.
-    pub(super) fn steps<T: AsRef<str>>(
+    pub(super) fn next_steps<T: AsRef<str>>(
         &self,
         leader: &str,
         list: &MemberList<'_, T>,
-        look: impl Fn(&str) -> NodeState,
-    ) -> Vec<Step> {
-        let learns = |node: &&String| list.has(node) && !list.votes(node);
-        if self.is_under_way(list) {
+        node_state: impl Fn(&str) -> MemberProcessState,
+    ) -> Vec<MembershipStep> {
+        let is_learner = |node: &&String| list.contains(node) && !list.is_voter(node);
+        if self.has_pending_learner(list) {
             return self
-                .enter
+                .join
                 .iter()
-                .filter(learns)
-                .filter_map(|node| entry_of(node, list, look(node)))
+                .filter(is_learner)
+                .filter_map(|node| next_join_step(node, list, node_state(node)))
                 .collect();
         }
-        let entering = self.enter.iter().filter_map(|node| entry_of(node, list, look(node)));
-        let mut leaving: Vec<&String> = self.leave.iter().filter(|node| list.has(node)).collect();
+        let entering =
+            self.join.iter().filter_map(|node| next_join_step(node, list, node_state(node)));
+        let mut leaving: Vec<&String> =
+            self.leave.iter().filter(|node| list.contains(node)).collect();
         // Remove dead nodes first and the leader last, so that the remaining nodes commit each
         // removal.
-        leaving.light_sort_by_key(|node| (node.as_str() == leader, look(node).runs));
-        entering.chain(leaving.into_iter().map(|node| removal_of(node, leader, list))).collect()
+        leaving.light_sort_by_key(|node| (node.as_str() == leader, node_state(node).is_running));
+        entering
+            .chain(leaving.into_iter().map(|node| next_removal_step(node, leader, list)))
+            .collect()
     }
 }
 
-fn entry_of<T: AsRef<str>>(node: &str, list: &MemberList<'_, T>, look: NodeState) -> Option<Step> {
-    let node_is = |step: fn(String) -> Step| Some(step(node.to_owned()));
-    match (list.votes(node), list.has(node)) {
-        (true, _) if look.is_yet_to_run() && !look.is_kept_down => node_is(Step::Resume),
+fn next_join_step<T: AsRef<str>>(
+    node: &str,
+    list: &MemberList<'_, T>,
+    state: MemberProcessState,
+) -> Option<MembershipStep> {
+    let step_for_node = |step: fn(String) -> MembershipStep| Some(step(node.to_owned()));
+    match (list.is_voter(node), list.contains(node)) {
+        (true, _) if state.needs_restart() && !state.is_kept_down => {
+            step_for_node(MembershipStep::Resume)
+        }
         // Other faults decide whether a voter runs.
         (true, _) => None,
-        (false, _) if look.is_kept_down => None,
-        (false, false) => node_is(Step::Announce),
-        (false, true) if look.never_ran => node_is(Step::Start),
-        (false, true) if look.runs => node_is(Step::Promote),
+        (false, _) if state.is_kept_down => None,
+        (false, false) => step_for_node(MembershipStep::Announce),
+        (false, true) if state.never_ran => step_for_node(MembershipStep::Start),
+        (false, true) if state.is_running => step_for_node(MembershipStep::Promote),
         // The learner exited and its data directory is in an unknown state, so replace it.
-        (false, true) => node_is(Step::Remove),
+        (false, true) => step_for_node(MembershipStep::Remove),
     }
 }
 
 /// Returns the step that removes `node`. The leader of a two-node cluster transfers leadership
 /// first: otherwise the other node might never learn of the removal and would wait for the leader's
 /// vote forever (Ongaro 2014, section 4.2.2).
-fn removal_of<T: AsRef<str>>(node: &str, leader: &str, list: &MemberList<'_, T>) -> Step {
+fn next_removal_step<T: AsRef<str>>(
+    node: &str,
+    leader: &str,
+    list: &MemberList<'_, T>,
+) -> MembershipStep {
     let other = list.voters.iter().map(AsRef::as_ref).find(|voter| *voter != node);
     match other {
-        Some(other) if list.voters.len() == 2 && node == leader => Step::Lead(other.to_owned()),
-        _ => Step::Remove(node.to_owned()),
+        Some(other) if list.voters.len() == 2 && node == leader => {
+            MembershipStep::TransferLeadership(other.to_owned())
+        }
+        _ => MembershipStep::Remove(node.to_owned()),
     }
 }
 
@@ -134,13 +150,17 @@ fn removal_of<T: AsRef<str>>(node: &str, leader: &str, list: &MemberList<'_, T>)
 mod tests {
     use super::*;
 
-    const RUNS: NodeState =
-        NodeState { runs: true, never_ran: false, never_served: false, is_kept_down: false };
-    const DEAD: NodeState = NodeState { runs: false, ..RUNS };
+    const RUNNING: MemberProcessState = MemberProcessState {
+        is_running: true,
+        never_ran: false,
+        never_served: false,
+        is_kept_down: false,
+    };
+    const DEAD: MemberProcessState = MemberProcessState { is_running: false, ..RUNNING };
 
-    fn goal(enter: &[&str], leave: &[&str]) -> Goal {
+    fn goal(enter: &[&str], leave: &[&str]) -> MembershipGoal {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        Goal { enter: names(enter), leave: names(leave) }
+        MembershipGoal { join: names(enter), leave: names(leave) }
     }
 
     fn list<'a>(voters: &'a [&'a str], learners: &'a [&'a str]) -> MemberList<'a, &'a str> {
@@ -150,49 +170,55 @@ mod tests {
     const THREE: &[&str] = &["n1", "n2", "n3"];
 
     #[test]
-    fn a_newcomer_is_announced_started_and_let_vote_in_this_order() {
+    fn a_new_node_is_announced_then_started_then_promoted() {
         let joins = goal(&["n4"], &[]);
-        let next = |list: &MemberList<'_, &str>, look: NodeState| joins.steps("n1", list, |_| look);
-        assert_eq!(next(&list(THREE, &[]), DEAD), [Step::Announce("n4".into())]);
-        let announced = NodeState { never_ran: true, ..DEAD };
-        assert_eq!(next(&list(THREE, &["n4"]), announced), [Step::Start("n4".into())]);
-        assert_eq!(next(&list(THREE, &["n4"]), RUNS), [Step::Promote("n4".into())]);
+        let next = |list: &MemberList<'_, &str>, state: MemberProcessState| {
+            joins.next_steps("n1", list, |_| state)
+        };
+        assert_eq!(next(&list(THREE, &[]), DEAD), [MembershipStep::Announce("n4".into())]);
+        let announced = MemberProcessState { never_ran: true, ..DEAD };
+        assert_eq!(next(&list(THREE, &["n4"]), announced), [MembershipStep::Start("n4".into())]);
+        assert_eq!(next(&list(THREE, &["n4"]), RUNNING), [MembershipStep::Promote("n4".into())]);
         let four = list(&["n1", "n2", "n3", "n4"], &[]);
-        assert_eq!(next(&four, RUNS), []);
+        assert_eq!(next(&four, RUNNING), []);
         assert!(joins.is_reached(&four) && !joins.is_reached(&list(THREE, &["n4"])));
-        assert!(joins.is_under_way(&list(THREE, &["n4"])) && !joins.is_under_way(&four));
-    }
-
-    #[test]
-    fn one_that_ended_while_it_learned_is_taken_out_and_comes_anew() {
-        assert_eq!(
-            goal(&["n4"], &[]).steps("n1", &list(THREE, &["n4"]), |_| DEAD),
-            [Step::Remove("n4".into())]
+        assert!(
+            joins.has_pending_learner(&list(THREE, &["n4"])) && !joins.has_pending_learner(&four)
         );
     }
 
     #[test]
-    fn nobody_goes_while_somebody_is_told_who_is_there() {
+    fn a_learner_that_exited_is_removed() {
+        assert_eq!(
+            goal(&["n4"], &[]).next_steps("n1", &list(THREE, &["n4"]), |_| DEAD),
+            [MembershipStep::Remove("n4".into())]
+        );
+    }
+
+    #[test]
+    fn no_node_is_removed_while_a_learner_is_joining() {
         let replaced = goal(&["n2"], &["n4"]);
         let members = ["n1", "n3", "n4"];
         assert_eq!(
-            replaced.steps("n1", &list(&members, &["n2"]), |_| RUNS),
-            [Step::Promote("n2".into())]
+            replaced.next_steps("n1", &list(&members, &["n2"]), |_| RUNNING),
+            [MembershipStep::Promote("n2".into())]
         );
         let voters = ["n1", "n2", "n3", "n4"];
         assert_eq!(
-            replaced.steps("n1", &list(&voters, &[]), |_| RUNS),
-            [Step::Remove("n4".into())]
+            replaced.next_steps("n1", &list(&voters, &[]), |_| RUNNING),
+            [MembershipStep::Remove("n4".into())]
         );
     }
 
     #[test]
-    fn one_that_was_killed_before_it_served_runs_again_with_what_it_has() {
-        let next = |look: NodeState| goal(&["n2"], &[]).steps("n1", &list(THREE, &[]), |_| look);
-        let killed = NodeState { never_served: true, ..DEAD };
-        assert_eq!(next(killed), [Step::Resume("n2".into())]);
+    fn a_voter_killed_before_serving_restarts_with_its_data() {
+        let next = |state: MemberProcessState| {
+            goal(&["n2"], &[]).next_steps("n1", &list(THREE, &[]), |_| state)
+        };
+        let killed = MemberProcessState { never_served: true, ..DEAD };
+        assert_eq!(next(killed), [MembershipStep::Resume("n2".into())]);
         assert_eq!(
-            next(NodeState { is_kept_down: true, ..killed }),
+            next(MemberProcessState { is_kept_down: true, ..killed }),
             [],
             "its fault is still in force"
         );
@@ -200,45 +226,53 @@ mod tests {
     }
 
     #[test]
-    fn who_is_kept_down_by_another_fault_is_waited_for() {
-        let down = NodeState { is_kept_down: true, ..DEAD };
-        assert_eq!(goal(&["n2"], &[]).steps("n1", &list(&["n1", "n3"], &[]), |_| down), []);
+    fn a_node_kept_down_by_another_fault_has_no_step() {
+        let down = MemberProcessState { is_kept_down: true, ..DEAD };
+        assert_eq!(goal(&["n2"], &[]).next_steps("n1", &list(&["n1", "n3"], &[]), |_| down), []);
     }
 
     #[test]
-    fn a_dead_member_is_replaced_by_what_is_granted_first() {
-        let look = |node: &str| if node == "n2" { DEAD } else { NodeState { runs: false, ..RUNS } };
+    fn replacing_a_dead_member_tries_addition_then_removal() {
+        let node_state = |node: &str| {
+            if node == "n2" { DEAD } else { MemberProcessState { is_running: false, ..RUNNING } }
+        };
         assert_eq!(
-            goal(&["n4"], &["n2"]).steps("n1", &list(THREE, &[]), look),
-            [Step::Announce("n4".into()), Step::Remove("n2".into())]
+            goal(&["n4"], &["n2"]).next_steps("n1", &list(THREE, &[]), node_state),
+            [MembershipStep::Announce("n4".into()), MembershipStep::Remove("n2".into())]
         );
     }
 
     #[test]
-    fn the_dead_go_first_and_who_leads_goes_last() {
-        let look = |node: &str| if node == "n3" { DEAD } else { RUNS };
-        let removed: Vec<Step> = ["n3", "n2", "n1"].map(|node| Step::Remove(node.into())).into();
+    fn dead_nodes_are_removed_first_and_the_leader_last() {
+        let node_state = |node: &str| if node == "n3" { DEAD } else { RUNNING };
+        let removed: Vec<MembershipStep> =
+            ["n3", "n2", "n1"].map(|node| MembershipStep::Remove(node.into())).into();
         let five = ["n1", "n2", "n3", "n4", "n5"];
-        assert_eq!(goal(&[], THREE).steps("n1", &list(&five, &[]), look), removed);
+        assert_eq!(goal(&[], THREE).next_steps("n1", &list(&five, &[]), node_state), removed);
     }
 
     #[test]
-    fn of_two_members_the_leader_hands_over_before_it_goes() {
+    fn the_leader_of_two_members_transfers_leadership_before_removal() {
         let two = list(&["n1", "n3"], &[]);
-        let next = |leave: &str, leader: &str| goal(&[], &[leave]).steps(leader, &two, |_| RUNS);
-        assert_eq!(next("n1", "n1"), [Step::Lead("n3".into())]);
-        assert_eq!(next("n1", "n3"), [Step::Remove("n1".into())]);
-        let last = goal(&[], &["n1"]).steps("n1", &list(THREE, &[]), |_| RUNS);
-        assert_eq!(last, [Step::Remove("n1".into())], "two are left to elect one of them");
+        let next =
+            |leave: &str, leader: &str| goal(&[], &[leave]).next_steps(leader, &two, |_| RUNNING);
+        assert_eq!(next("n1", "n1"), [MembershipStep::TransferLeadership("n3".into())]);
+        assert_eq!(next("n1", "n3"), [MembershipStep::Remove("n1".into())]);
+        let last = goal(&[], &["n1"]).next_steps("n1", &list(THREE, &[]), |_| RUNNING);
+        assert_eq!(
+            last,
+            [MembershipStep::Remove("n1".into())],
+            "two are left to elect one of them"
+        );
     }
 
     #[test]
     fn a_change_asks_for_members_of_the_plan_and_for_spare_nodes_alike() {
-        let change = Change {
+        let change = StateTransition {
             add: BTreeSet::from(["n2".into()]),
             leave: BTreeSet::from(["n4".into()]),
-            ..Change::default()
+            ..StateTransition::default()
         };
-        assert_eq!(Goal::of(&change), goal(&["n2"], &["n4"]));
+        assert_eq!(MembershipGoal::from_change(&change), goal(&["n2"], &["n4"]));
     }
 }

@@ -7,35 +7,35 @@ mod crash_points;
 pub(crate) mod gate;
 pub(crate) mod held_fsync;
 pub(crate) mod held_packet;
-pub(crate) mod past;
+pub(crate) mod recorded;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_nemeses::receipt::Triggered;
-use squall_nemeses::switch::Released;
-use squall_nemeses::{Asks, Capability, Fault};
+use squall_nemeses::receipt::TriggerRecord;
+use squall_nemeses::switch::ReleaseReport;
+use squall_nemeses::{Capability, Fault, RoleQuery};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::gate::{Kept, Watch};
-use super::activity::Activity;
-use super::targets::Targets;
-use crate::plan::schedule::when::{Seen, When};
-use crate::run::cluster::Cluster;
+use self::gate::{EventHold, TriggerWatcher};
+use super::activity::ClientActivity;
+use super::targets::TargetResolver;
+use crate::plan::schedule::trigger::{FaultTrigger, ObservedNodeEvent};
+use crate::run::cluster::NodeCluster;
 
 /// Poll interval for the operation count; short compared with an operation.
-const COUNT_LOOK: Duration = Duration::from_millis(1);
+const COUNT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Poll interval for the leader; short compared with an election, long compared with a query.
-const LEADER_LOOK: Duration = Duration::from_millis(20);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time a node is held at a crash point, simulating a slow disk. Meanwhile its other threads may
 /// acknowledge writes that are not yet durable.
-const LINGER: Duration = Duration::from_millis(40);
+const CRASH_POINT_DELAY: Duration = Duration::from_millis(40);
 
 /// An event that has triggered a fault.
-pub(in crate::run::faults) struct Event {
-    what: String,
+pub(in crate::run::faults) struct TriggerEvent {
+    description: String,
     /// Time of the event. For a polled event, the start of the last poll that did not show it.
     since: Instant,
     /// The node on which the event occurred, if any.
@@ -43,50 +43,53 @@ pub(in crate::run::faults) struct Event {
     /// The leader at the time of the event, if known.
     pub(in crate::run::faults) leader: Option<String>,
     /// The held node or packet, released when this value is dropped.
-    kept: Option<Kept>,
+    hold: Option<EventHold>,
 }
 
-impl Event {
+impl TriggerEvent {
     /// Returns the trigger's part of the fault's receipt. Call this once the fault is applied.
-    pub(in crate::run::faults) fn receipt(&self) -> Triggered {
-        Triggered {
-            event: self.what.clone(),
+    pub(in crate::run::faults) fn receipt(&self) -> TriggerRecord {
+        TriggerRecord {
+            event: self.description.clone(),
             node: self.node.clone(),
-            packet: self.kept.as_ref().and_then(|kept| Some(kept.packet.as_ref()?.said.clone())),
-            held: self.kept.as_ref().is_some_and(Kept::is_held),
+            packet: self
+                .hold
+                .as_ref()
+                .and_then(|hold| Some(hold.packet.as_ref()?.description.clone())),
+            held: self.hold.as_ref().is_some_and(EventHold::is_held),
             latency_us: u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX),
         }
     }
 
     /// Releases a held node before the fault is injected. A held packet stays held.
-    pub(in crate::run::faults) fn free_node(&mut self) {
-        self.kept.take_if(|kept| kept.packet.is_none());
+    pub(in crate::run::faults) fn release_node(&mut self) {
+        self.hold.take_if(|hold| hold.packet.is_none());
     }
 
     /// Releases the held node or packet. Returns the packet's fate, if it was a packet.
-    pub(in crate::run::faults) async fn let_go(self) -> Option<Released> {
-        self.kept?.let_go().await
+    pub(in crate::run::faults) async fn release(self) -> Option<ReleaseReport> {
+        self.hold?.release().await
     }
 }
 
 /// Waits for the events that trigger faults.
-pub(in crate::run::faults) struct Triggers {
-    cluster: Arc<Cluster>,
+pub(in crate::run::faults) struct FaultTriggers {
+    cluster: Arc<NodeCluster>,
     /// Client activity, for counting completed operations.
-    activity: Arc<Activity>,
+    activity: Arc<ClientActivity>,
     /// Source of node, disk and packet events.
-    watch: Arc<Watch>,
-    targets: Arc<Targets>,
+    watch: Arc<TriggerWatcher>,
+    targets: Arc<TargetResolver>,
 }
 
-impl Triggers {
+impl FaultTriggers {
     pub(in crate::run::faults) fn new(
-        cluster: &Arc<Cluster>,
-        activity: &Arc<Activity>,
-        watch: Arc<Watch>,
-        targets: &Arc<Targets>,
-    ) -> Triggers {
-        Triggers {
+        cluster: &Arc<NodeCluster>,
+        activity: &Arc<ClientActivity>,
+        watch: Arc<TriggerWatcher>,
+        targets: &Arc<TargetResolver>,
+    ) -> FaultTriggers {
+        FaultTriggers {
             cluster: Arc::clone(cluster),
             activity: Arc::clone(activity),
             watch,
@@ -100,13 +103,15 @@ impl Triggers {
     /// The reason why the event did not occur.
     pub(in crate::run::faults) async fn wait_for(
         &self,
-        when: &When,
+        when: &FaultTrigger,
         deadline: Instant,
-    ) -> Result<Event, &'static str> {
+    ) -> Result<TriggerEvent, &'static str> {
         let traces = self.cluster.system().traces();
         let event = match when {
-            When::Operations { completed } => self.count_operations(*completed, deadline).await,
-            When::BeforeFsync(_) | When::CrashPoint {}
+            FaultTrigger::Operations { completed } => {
+                self.wait_for_operations(*completed, deadline).await
+            }
+            FaultTrigger::BeforeFsync(_) | FaultTrigger::CrashPoint {}
                 if self
                     .cluster
                     .members()
@@ -118,99 +123,123 @@ impl Triggers {
                     "needs the FUSE disk, which is not available; run `squall doctor` to see \
                          why",
                 )?;
-                let event = self.be_told(&instead, deadline).await;
-                let what = format!(
+                let event = self.wait_for_reported_event(&instead, deadline).await;
+                let description = format!(
                     "{instead} (used instead of the fsync trigger, which needs the FUSE disk)"
                 );
-                return event.map(|event| Event { what, ..event }).ok_or("did not occur in time");
+                return event
+                    .map(|event| TriggerEvent { description, ..event })
+                    .ok_or("did not occur in time");
             }
-            When::BeforeFsync(_) | When::CrashPoint {} | When::BeforePacket(_)
-                if when.is_traced() && !traces =>
+            FaultTrigger::BeforeFsync(_)
+            | FaultTrigger::CrashPoint {}
+            | FaultTrigger::BeforePacket(_)
+                if when.needs_traces() && !traces =>
             {
                 tokio::select! {
-                    event = self.be_told(when, deadline) => event,
-                    never = self.tell_who_leads() => match never {},
+                    event = self.wait_for_reported_event(when, deadline) => event,
+                    never = self.track_leader() => match never {},
                 }
             }
-            When::BeforeFsync(_) | When::BeforePacket(_) => self.be_told(when, deadline).await,
-            _ if traces => self.be_told(when, deadline).await,
-            _ => self.look_for_leader(when, deadline).await,
+            FaultTrigger::BeforeFsync(_) | FaultTrigger::BeforePacket(_) => {
+                self.wait_for_reported_event(when, deadline).await
+            }
+            _ if traces => self.wait_for_reported_event(when, deadline).await,
+            _ => self.poll_for_leader_change(when, deadline).await,
         };
-        if event.is_some() && *when == (When::CrashPoint {}) {
-            sleep(LINGER).await;
+        if event.is_some() && *when == (FaultTrigger::CrashPoint {}) {
+            sleep(CRASH_POINT_DELAY).await;
         }
-        let what = |event: &Event| {
-            let point = event.kept.as_ref().and_then(|kept| kept.point.clone());
+        let description = |event: &TriggerEvent| {
+            let point = event.hold.as_ref().and_then(|hold| hold.point.clone());
             point.unwrap_or_else(|| when.to_string())
         };
-        event.map(|event| Event { what: what(&event), ..event }).ok_or("did not occur in time")
+        event
+            .map(|event| TriggerEvent { description: description(&event), ..event })
+            .ok_or("did not occur in time")
     }
 
     /// Notes that `fault` is about to be injected. A membership fault starts a crash point phase.
-    pub(in crate::run::faults) fn announce(&self, fault: &Fault) {
+    pub(in crate::run::faults) fn before_injection(&self, fault: &Fault) {
         let changes_members =
             |need: &Capability| matches!(need, Capability::Membership | Capability::Grow);
         if fault.info().needs.iter().any(changes_members) {
-            self.watch.note_change_of_members();
+            self.watch.on_membership_change();
         }
     }
 
     /// Polls the leader forever, for systems whose traces do not report it.
-    async fn tell_who_leads(&self) -> Infallible {
+    async fn track_leader(&self) -> Infallible {
         loop {
-            let leader = self.targets.ask_roles(Asks::LEADER, &BTreeSet::new()).await.leader;
+            let leader = self.targets.query_roles(RoleQuery::LEADER, &BTreeSet::new()).await.leader;
             self.watch.set_leaders(leader.into_iter().collect());
-            sleep(LEADER_LOOK).await;
+            sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 
-    async fn be_told(&self, when: &When, deadline: Instant) -> Option<Event> {
-        let kept = timeout_at(deadline, self.watch.wait_for(when)).await.ok()?.ok()?;
-        Some(Event {
-            what: String::new(),
-            since: kept.since,
-            node: Some(kept.node.clone()),
-            leader: kept.leader.clone(),
-            kept: Some(kept),
+    async fn wait_for_reported_event(
+        &self,
+        when: &FaultTrigger,
+        deadline: Instant,
+    ) -> Option<TriggerEvent> {
+        let hold = timeout_at(deadline, self.watch.register(when)).await.ok()?.ok()?;
+        Some(TriggerEvent {
+            description: String::new(),
+            since: hold.since,
+            node: Some(hold.node.clone()),
+            leader: hold.leader.clone(),
+            hold: Some(hold),
         })
     }
 
-    async fn count_operations(&self, completed: u64, deadline: Instant) -> Option<Event> {
+    async fn wait_for_operations(&self, completed: u64, deadline: Instant) -> Option<TriggerEvent> {
         let mut since = Instant::now();
-        while self.activity.completed() < completed {
+        while self.activity.n_completed() < completed {
             if Instant::now() >= deadline {
                 return None;
             }
             since = Instant::now();
-            sleep(COUNT_LOOK).await;
+            sleep(COUNT_POLL_INTERVAL).await;
         }
-        Some(Event { what: String::new(), since, node: None, leader: None, kept: None })
+        Some(TriggerEvent {
+            description: String::new(),
+            since,
+            node: None,
+            leader: None,
+            hold: None,
+        })
     }
 
     /// Polls until the `nth` matching change of leader. The first leader observed does not count.
-    async fn look_for_leader(&self, when: &When, deadline: Instant) -> Option<Event> {
+    async fn poll_for_leader_change(
+        &self,
+        when: &FaultTrigger,
+        deadline: Instant,
+    ) -> Option<TriggerEvent> {
         let mut known: Option<String> = None;
         let mut n_elected = 0;
         let mut since = Instant::now();
         while Instant::now() < deadline {
             let began = Instant::now();
-            let leader = self.targets.ask_roles(Asks::LEADER, &BTreeSet::new()).await.leader;
+            let leader = self.targets.query_roles(RoleQuery::LEADER, &BTreeSet::new()).await.leader;
             if let Some(leader) = leader {
                 let is_new = known.as_ref().is_some_and(|known| *known != leader);
-                n_elected += u64::from(is_new && when.fits(&leader, true, Seen::Leads));
+                n_elected += u64::from(
+                    is_new && when.matches_event(&leader, true, ObservedNodeEvent::Leads),
+                );
                 if is_new && n_elected == when.nth() {
-                    return Some(Event {
-                        what: String::new(),
+                    return Some(TriggerEvent {
+                        description: String::new(),
                         since,
                         node: Some(leader.clone()),
                         leader: Some(leader),
-                        kept: None,
+                        hold: None,
                     });
                 }
                 known = Some(leader);
             }
             since = began;
-            sleep(LEADER_LOOK).await;
+            sleep(LEADER_POLL_INTERVAL).await;
         }
         None
     }

@@ -1,0 +1,115 @@
+//! Checks how the recording ended: normally, by Ctrl-C, at a violation, by a harness failure, or
+//! truncated.
+//!
+//! A prefix of a history is causally closed (docs/internals/history.md), so a violation in it is
+//! real. A valid prefix, however, says nothing about what was never recorded.
+
+use super::timeline::{OnlineViolationRecord, Timeline};
+use crate::escape::printable;
+use crate::finding::RuleFinding;
+use crate::history::mark::EndReason;
+use crate::seconds::seconds;
+use crate::verdict::Verdict;
+
+const RULE: &str = "ending";
+
+/// Maximum length of a key or rule name in a message, in characters.
+const KEY_CHARS_MAX: usize = 40;
+
+/// Whether the offline check confirms the violation that the online checker reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnlineConfirmation {
+    /// The offline check found the violation too.
+    Yes,
+    /// The offline check did not find the violation.
+    No,
+    /// The violation cannot be confirmed because the node traces are missing.
+    NoTraces,
+}
+
+/// Reports a truncated history, a harness failure, or an online violation that the offline check
+/// does not confirm. In the last case neither checker is trusted and the verdict is unknown.
+pub(super) fn check_ending(
+    timeline: &Timeline,
+    confirmed: OnlineConfirmation,
+) -> Option<RuleFinding> {
+    let Some(end) = &timeline.end else {
+        return Some(RuleFinding::new(
+            RULE,
+            Verdict::Unknown,
+            "the history is incomplete: the harness was killed",
+        ));
+    };
+    match end.reason {
+        EndReason::Complete | EndReason::Interrupted => None,
+        EndReason::Violation if confirmed == OnlineConfirmation::Yes => None,
+        EndReason::Violation => Some(unconfirmed_finding(timeline.seen_online.as_ref(), confirmed)),
+        EndReason::HarnessError => {
+            let message = format!("the harness failed at {}", seconds(end.time_ns));
+            Some(
+                RuleFinding::new(RULE, Verdict::HarnessError, message)
+                    .with_evidence(end.detail.clone()),
+            )
+        }
+    }
+}
+
+fn unconfirmed_finding(
+    violation: Option<&OnlineViolationRecord>,
+    confirmed: OnlineConfirmation,
+) -> RuleFinding {
+    let subject = match violation {
+        Some(OnlineViolationRecord { rule: Some(rule), .. }) => printable(rule, KEY_CHARS_MAX),
+        Some(OnlineViolationRecord { key: Some(key), .. }) => {
+            format!("key `{}`", printable(key, KEY_CHARS_MAX))
+        }
+        _ => "the register".to_owned(),
+    };
+    let (outcome, evidence) = if confirmed == OnlineConfirmation::NoTraces {
+        (
+            "cannot confirm without the node traces",
+            "run `squall check` on the run directory, which contains the node traces",
+        )
+    } else {
+        (
+            "does not confirm",
+            "the online checker (during the run) and the offline checker (after it) disagree, \
+             which is a bug in Squall: please report it and attach this history",
+        )
+    };
+    let message = format!(
+        "the online checker reported a violation ({subject}) that the offline checker {outcome}"
+    );
+    RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence([evidence.to_owned()])
+}
+
+/// Describes how quickly the online checker stopped the run, if it did.
+pub(super) fn online_stop_note(timeline: &Timeline) -> Option<String> {
+    let violation = timeline.seen_online.as_ref()?;
+    let stopped = timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Violation);
+    let after_ms = violation.time_ns.saturating_sub(violation.completed_ns).div_ceil(1_000_000);
+    let after = match &violation.rule {
+        Some(rule) => format!(
+            "(rule: {}) {after_ms} ms after the event that proved the violation",
+            printable(rule, KEY_CHARS_MAX)
+        ),
+        None => format!("{after_ms} ms after the response that proved the violation"),
+    };
+    stopped.then(|| {
+        format!(
+            "the run stopped at the first violation, which the online checker detected {after} at \
+             {}",
+            seconds(violation.completed_ns)
+        )
+    })
+}
+
+/// Returns whether the user interrupted the run.
+pub(super) fn was_interrupted(timeline: &Timeline) -> bool {
+    timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Interrupted)
+}
+
+/// Returns whether all phases ran, so that missing evidence is really missing.
+pub(super) fn is_complete(timeline: &Timeline) -> bool {
+    timeline.end.as_ref().is_some_and(|end| end.reason == EndReason::Complete)
+}

@@ -1,0 +1,171 @@
+//! Checks that the requested faults took effect, since otherwise a run proves nothing about them.
+//!
+//! Other tools report a pass even when the faults did nothing (openraft #1975).
+
+use std::collections::BTreeSet;
+
+use super::{EvidenceContext, NAMES_MAX, RunEvidence};
+use crate::check::timeline::{InjectionRecord, Timeline};
+use crate::check::{idle, rare_states};
+use crate::history::mark::OUT_OF_REACH;
+
+/// Records a gap for each cluster-file fault whose command failed or hung.
+pub(super) fn check_fault_commands(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    for injection in context.timeline.injected().filter(|it| it.bit == Some(false) && !it.ceased) {
+        if let Some(output) = injection.bite_probe.as_ref().and_then(failed_command_output) {
+            let message = format!("{} had no effect: {output}", injection.name());
+            evidence.add_blocking_gap(message, "fix the fault's command in the cluster file");
+        }
+    }
+}
+
+/// Checks that every requested fault kind was injected, and took effect while clients were active.
+pub(super) fn check_fault_effects(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    let EvidenceContext { header, history, timeline, .. } = *context;
+    for kind in &header.requested {
+        check_kind_injected(kind, timeline, evidence);
+    }
+    check_disk_fault_coverage(timeline, evidence);
+    let messages = timeline.injected().filter_map(|it| Some((no_effect_reason(it)?, it)));
+    for (message, InjectionRecord { kind, .. }) in messages {
+        let remedy = format!(
+            "run `squall doctor` to check that this machine supports the fault, or remove {kind} \
+             from `--faults`"
+        );
+        evidence.add_blocking_gap(message, remedy);
+    }
+    for message in timeline.injected().filter_map(describe_missing_stage) {
+        evidence.add_blocking_gap(message, "the history is incomplete; repeat the run");
+    }
+    if idle::clients_idle_during_faults(header, history, timeline) {
+        evidence.add_blocking_gap(
+            "clients were idle during the faults: no operation was invoked or completed, although \
+             a majority of the nodes stayed connected",
+            "use a shorter `--operation-timeout` or a longer `--fault-for`",
+        );
+    }
+    if let Some(message) = rare_states::check_retry_succeeded(header, timeline) {
+        evidence.add_blocking_gap(
+            message,
+            "use faults that interrupt operations, such as `--faults kill`, or turn retries off \
+             with `--retry none`",
+        );
+    }
+    for injection in timeline.injected() {
+        if let Some(reason) = store_refusal(injection) {
+            evidence.add_advisory_gap(
+                format!("the store rejected the request made by {}: {reason}", injection.name()),
+                "this fault combines a request to the store with a network partition, and only \
+                 the partition was tested",
+            );
+        }
+    }
+}
+
+/// Returns the store's response (`n1 refused: …`) if it rejected the request that the fault makes.
+pub fn store_refusal(injection: &InjectionRecord) -> Option<String> {
+    let response = || injection.probe.as_ref()?.get("request")?.as_str();
+    let response = injection.skipped.as_deref().or_else(response)?;
+    // The response starts with the name of the node that received the request.
+    let is_refusal = response.split([' ', ':']).nth(1) == Some("refused");
+    is_refusal.then(|| crate::escape::printable(response, RESPONSE_CHARS_MAX))
+}
+
+/// Maximum length of a store's response or a command's output in a message, in characters.
+const RESPONSE_CHARS_MAX: usize = 300;
+
+/// Checks that a requested fault kind was injected at least once.
+fn check_kind_injected(kind: &str, timeline: &Timeline, evidence: &mut RunEvidence) {
+    let mut of_kind = timeline.injections.iter().filter(|injection| injection.kind == kind);
+    if of_kind.clone().any(|injection| injection.skipped.is_none()) {
+        return;
+    }
+    let leave_out = format!("remove {kind} from `--faults`");
+    let more_time = format!(
+        "use a longer `--time` to give the fault more chances to be injected, or {leave_out}"
+    );
+    match of_kind.next().map(|first| (store_refusal(first), first.skipped.as_deref())) {
+        Some((Some(answer), _)) => evidence.add_blocking_gap(
+            format!("the fault {kind} was requested, but the store rejected it: {answer}"),
+            leave_out,
+        ),
+        Some((None, Some(reason))) => evidence.add_blocking_gap(
+            format!(
+                "the fault {kind} was requested, but all of its injections were skipped: {reason}"
+            ),
+            more_time,
+        ),
+        _ => evidence.add_blocking_gap(
+            format!("the fault {kind} was requested but never injected"),
+            more_time,
+        ),
+    }
+}
+
+/// Checks that nodes wrote only to directories that disk faults cover.
+fn check_disk_fault_coverage(timeline: &Timeline, evidence: &mut RunEvidence) {
+    let mut nodes = BTreeSet::new();
+    let mut dirs = BTreeSet::new();
+    for (node, counters) in &timeline.counters {
+        let found = counters.keys().filter_map(|name| name.strip_prefix(OUT_OF_REACH));
+        for dir in found {
+            nodes.insert(node.as_str());
+            dirs.insert(dir);
+        }
+    }
+    let Some(first) = nodes.first() else { return };
+    let others = if nodes.len() > 1 { " and other nodes" } else { "" };
+    let listed = |quote: &str| {
+        let dirs: Vec<String> =
+            dirs.iter().take(NAMES_MAX).map(|it| format!("{quote}{it}{quote}")).collect();
+        dirs.join(", ")
+    };
+    evidence.add_blocking_gap(
+        format!("{first}{others} wrote to {}, which disk faults do not cover", listed("")),
+        format!("add `data = [{}]` to the cluster file", listed("\"")),
+    );
+}
+
+/// Explains why an injected fault does not count: a probe found no effect, or no probe ran.
+fn no_effect_reason(injection: &InjectionRecord) -> Option<String> {
+    let name = injection.name();
+    match injection.bit {
+        Some(true) => None,
+        Some(false) if injection.ceased => Some(format!(
+            "{name} took effect, but a probe just before the heal found that the effect had \
+                 stopped"
+        )),
+        Some(false) if injection.bite_probe.as_ref().and_then(failed_command_output).is_some() => {
+            None
+        }
+        Some(false) => {
+            Some(format!("{name} had no effect, according to the probe that verifies it"))
+        }
+        None if injection.was_applied() => Some(format!(
+            "{name} was never verified by a probe, so there is no evidence that it took effect"
+        )),
+        None => Some(format!("{name} was started but never applied")),
+    }
+}
+
+/// Returns the output of a user-defined fault command that failed on any of its nodes.
+fn failed_command_output(probe: &serde_json::Value) -> Option<String> {
+    let per_node = probe["proofs"].as_array().into_iter().flatten();
+    let mut answers = std::iter::once(probe).chain(per_node).map(|proof| &proof["answered"]);
+    let output = answers.find(|answered| answered["ok"] == false)?["said"].as_str()?;
+    // Squall's own requests have responses too; keep only those of `fault.*` commands.
+    output.contains(" of `fault.").then(|| crate::escape::printable(output, RESPONSE_CHARS_MAX))
+}
+
+/// Reports a fault stage that is missing although a later one was recorded. Without it, the
+/// interval in which the fault was active is unknown.
+fn describe_missing_stage(injection: &InjectionRecord) -> Option<String> {
+    let healed = injection.healed_ns.is_some();
+    let missing = [
+        ("asked", injection.asked_ns.is_none()),
+        ("applied", injection.applied_ns.is_none() && injection.was_applied()),
+        ("heal-asked", injection.heal_asked_ns.is_none() && healed),
+    ];
+    let (stage, _) = missing.into_iter().find(|(_, missing)| *missing)?;
+    Some(format!("the history has no `{stage}` event for {}", injection.name()))
+}

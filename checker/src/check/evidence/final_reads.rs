@@ -1,0 +1,199 @@
+//! Checks that the final reads cover every object and node. A lost write is only detected if its
+//! object is read again, and a node's data loss only if that node is queried.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use super::{EvidenceContext, ObjectKind, RunEvidence, SLOW_RECOVERY_REMEDY, describe_names};
+use crate::check::timeline::Timeline;
+use crate::check::vacuity::observes_state;
+use crate::history::History;
+use crate::history::mark::{REFUSED, REPLICAS_REFUSE};
+use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::model::ModelValue;
+
+/// Name of the phase in which every object is read once more.
+const FINAL_PHASE: &str = "final";
+
+/// The `f` of the harness event that lists the nodes whose client port never opened.
+pub const WITHOUT_CLIENTS: &str = "nodes-without-clients";
+
+/// Write and final-read counts of one workload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct WorkloadEvidence {
+    /// The name of the workload.
+    pub workload: String,
+    /// The kind of objects that the workload uses.
+    pub objects: ObjectKind,
+    /// Number of writes that the store acknowledged.
+    pub acknowledged_writes: u64,
+    /// Number of objects that a write changed or may have changed.
+    pub changed_objects: u64,
+    /// Number of changed objects that need a final read and have none.
+    pub unread_objects: u64,
+}
+
+/// Returns the start of the final phase, or `u64::MAX` if it never started.
+pub(in crate::check) fn final_phase_start_ns(timeline: &Timeline) -> u64 {
+    timeline.phase_began_ns(FINAL_PHASE).unwrap_or(u64::MAX)
+}
+
+/// The writes and final reads of one workload, accumulated over the history.
+#[derive(Default)]
+struct WorkloadTally<'a> {
+    attempted_writes: u64,
+    acknowledged_writes: u64,
+    /// Each changed object, with the index of its first change.
+    changed: BTreeMap<&'a str, usize>,
+    read: BTreeSet<&'a str>,
+}
+
+/// Checks that every changed object has a successful final read. Indeterminate writes count as
+/// changes.
+pub(super) fn check_objects_read(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    let final_ns = final_phase_start_ns(context.timeline);
+    let mut tallies: Vec<WorkloadTally<'_>> =
+        context.workloads.entries().iter().map(|_| WorkloadTally::default()).collect();
+    for (index, (operation, access)) in
+        context.history.operations.iter().zip(&context.accesses).enumerate()
+    {
+        let tally = &mut tallies[context.workloads.workload_index(operation)];
+        let is_ok = operation.outcome == Outcome::Ok;
+        tally.attempted_writes += u64::from(access.is_write());
+        tally.acknowledged_writes += u64::from(access.is_write() && is_ok);
+        for object in access.changes.iter().filter(|_| operation.outcome != Outcome::Fail) {
+            tally.changed.entry(object).or_insert(index);
+        }
+        if is_ok && operation.invoked_ns >= final_ns {
+            tally.read.extend(access.reads.iter().map(|object| &**object));
+        }
+    }
+    let incomplete = incompletely_drained_queues(context.history);
+    let any_writes = tallies.iter().any(|tally| tally.acknowledged_writes > 0);
+    for ((workload, kind), tally) in context.workloads.entries().iter().zip(tallies) {
+        let is_unread = |object: &str| match kind {
+            ObjectKind::Keys | ObjectKind::Accounts => !tally.read.contains(object),
+            ObjectKind::Queues => !tally.read.contains(object) || incomplete.contains(object),
+            ObjectKind::Unreadable => false,
+        };
+        let unread = tally.changed.iter().filter(|(object, _)| is_unread(object));
+        let in_order: BTreeSet<(usize, &str)> = unread.map(|(it, index)| (*index, *it)).collect();
+        let unread: Vec<&str> = in_order.into_iter().map(|(_, object)| object).collect();
+        if let Some(message) = describe_unread(*kind, &unread) {
+            evidence.add_blocking_gap(message, SLOW_RECOVERY_REMEDY);
+        }
+        if any_writes && tally.attempted_writes > 0 && tally.acknowledged_writes == 0 {
+            evidence.add_advisory_gap(
+                format!("no write of the workload {workload} was acknowledged"),
+                format!("to see its errors, run with `--workload {workload}`"),
+            );
+        }
+        evidence.workloads.push(WorkloadEvidence {
+            workload: workload.clone(),
+            objects: *kind,
+            acknowledged_writes: tally.acknowledged_writes,
+            changed_objects: tally.changed.len() as u64,
+            unread_objects: unread.len() as u64,
+        });
+    }
+}
+
+fn describe_unread(kind: ObjectKind, unread: &[&str]) -> Option<String> {
+    match kind {
+        ObjectKind::Accounts if !unread.is_empty() => Some(
+            "the bank accounts were changed, but there was no successful final read of them".into(),
+        ),
+        ObjectKind::Queues => describe_names(
+            unread,
+            "queue",
+            "was written to, but its final drain did not complete",
+            "were written to, but their final drains did not complete",
+        ),
+        _ => describe_names(
+            unread,
+            "key",
+            "was written but has no successful final read",
+            "were written but have no successful final read",
+        ),
+    }
+}
+
+/// Returns the queues with an indeterminate drain and an acknowledged element that was never
+/// dequeued. That drain may have removed the element, so a later empty drain does not prove a loss.
+fn incompletely_drained_queues(history: &History) -> BTreeSet<&str> {
+    let is_unknown_drain =
+        |it: &&Operation| it.outcome == Outcome::Unknown && history.function(it) == "drain";
+    let drains = history.operations.iter().filter(is_unknown_drain);
+    let doubtful: BTreeSet<&str> = drains.filter_map(|drain| history.key(drain)).collect();
+    let (mut enqueued, mut dequeued) = (BTreeSet::new(), BTreeSet::new());
+    for operation in history.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
+        let Some(queue) = history.key(operation).filter(|key| doubtful.contains(key)) else {
+            continue;
+        };
+        let seen = operation.observed().map(|seen| ModelValue::from_id(history, seen));
+        let with_queue = |element: ModelValue| (queue, element.name());
+        match history.function(operation) {
+            "enqueue" => {
+                enqueued.extend([with_queue(ModelValue::from_id(history, operation.argument))])
+            }
+            "drain" => {
+                dequeued
+                    .extend(seen.and_then(|it| it.items()).into_iter().flatten().map(with_queue));
+            }
+            _ => dequeued.extend(seen.map(with_queue)),
+        }
+    }
+    enqueued.difference(&dequeued).map(|(queue, _)| *queue).collect()
+}
+
+/// Checks that every live node that serves clients responded to a final read.
+pub(super) fn check_nodes_responded(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    let EvidenceContext { header, history, timeline, .. } = *context;
+    let final_ns = final_phase_start_ns(timeline);
+    let may_refuse = header.extra.get(REPLICAS_REFUSE).and_then(Json::as_bool).unwrap_or(false);
+    let is_answer = |operation: &&Operation| match operation.outcome {
+        _ if operation.invoked_ns < final_ns => false,
+        Outcome::Ok => operation.f == OpFunction::Read || observes_state(history, operation),
+        _ => may_refuse && history.error_kind(operation) == Some(REFUSED),
+    };
+    let answers = history.operations.iter().filter(is_answer);
+    let mut excused: BTreeSet<&str> = answers.filter_map(|it| history.node(it)).collect();
+    excused.extend(nodes_down_at(timeline, final_ns));
+    let lists = history.harness_events(WITHOUT_CLIENTS).filter_map(|line| line.value.as_array());
+    excused.extend(lists.flatten().filter_map(Json::as_str));
+    let nodes = header.nodes.iter().map(String::as_str);
+    let silent: Vec<&str> = nodes.filter(|node| !excused.contains(node)).collect();
+    let one = "is running but did not respond to any final read";
+    if let Some(message) =
+        describe_names(&silent, "node", one, "are running but did not respond to any final read")
+    {
+        let remedy = format!(
+            "if only the leader serves requests, add `leader` to the cluster file; otherwise \
+             {SLOW_RECOVERY_REMEDY}"
+        );
+        evidence.add_blocking_gap(message, remedy);
+    }
+}
+
+/// Returns the nodes that had exited by `time_ns` and had not become ready again.
+fn nodes_down_at(timeline: &Timeline, time_ns: u64) -> BTreeSet<&str> {
+    let ended: BTreeMap<&str, u64> = timeline
+        .exits
+        .iter()
+        .filter(|exit| exit.time_ns <= time_ns)
+        .map(|exit| (exit.node.as_str(), exit.time_ns))
+        .collect();
+    let back_since = |node: &str, ended_ns: u64| {
+        timeline.readiness.iter().any(|ready| {
+            ready.ok && ready.node == node && (ended_ns..=time_ns).contains(&ready.time_ns)
+        })
+    };
+    ended
+        .into_iter()
+        .filter(|(node, ended_ns)| !back_since(node, *ended_ns))
+        .map(|(node, _)| node)
+        .collect()
+}

@@ -1,0 +1,186 @@
+//! Checks that clients ran enough operations before and after the faults, and ran them
+//! concurrently.
+
+use super::{EvidenceContext, RunEvidence, SLOW_RECOVERY_REMEDY, final_phase_start_ns};
+use crate::check::timeline::{InjectionRecord, Timeline};
+use crate::check::vacuity::is_conclusive;
+use crate::history::mark::{HistoryHeader, LATENCY_US};
+use crate::history::operation::{Operation, Outcome};
+use crate::sorting::LightSort as _;
+
+/// Minimum number of conclusive operations before the first fault, and again after the last heal
+/// (documented in docs/verdicts.md).
+pub const OPERATIONS_MIN: usize = 100;
+
+/// One-way network trips per operation: client to leader, leader to quorum and back, leader to
+/// client.
+const TRIPS_PER_OPERATION: u64 = 4;
+
+/// Checks that the store acknowledged a write after the last heal, or any write in a run without
+/// faults. Read-only workloads are exempt.
+pub(super) fn check_writes_acknowledged(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    let operations = context.history.operations.iter().zip(&context.accesses);
+    let writes = operations.filter(|(_, access)| access.is_write()).map(|(write, _)| write);
+    let acknowledged = writes.clone().filter(|write| write.outcome == Outcome::Ok);
+    // A fault that was never healed is reported as a separate gap.
+    let healed_ns =
+        first_fault_ns(context.timeline).and_then(|_| last_heal_ns(context.timeline).ok());
+    evidence.writes_after_last_heal = healed_ns.map(|healed_ns| {
+        acknowledged.clone().filter(|it| it.invoked_ns >= healed_ns).count() as u64
+    });
+    let n_attempts = writes.clone().count();
+    if n_attempts == 0 {
+        return;
+    }
+    if acknowledged.count() == 0 {
+        evidence.add_blocking_gap(
+            format!("the store accepts no writes: none of {n_attempts} attempts was acknowledged"),
+            "see the clients' errors with `squall check RUN --numbers`, and test the clients with `squall doctor FILE`",
+        );
+    } else if let (Some(healed_ns), Some(0)) = (healed_ns, evidence.writes_after_last_heal) {
+        match writes.filter(|write| write.invoked_ns >= healed_ns).count() {
+            0 => evidence.add_blocking_gap(
+                "no write was attempted after the last heal, so it is unknown whether the store \
+                 still accepts writes",
+                "use a higher `--rate` or a lower `--reads`",
+            ),
+            n_late => evidence.add_blocking_gap(
+                format!(
+                    "the store no longer accepts writes: none of {n_late} attempts after the last \
+                     heal was acknowledged"
+                ),
+                SLOW_RECOVERY_REMEDY,
+            ),
+        }
+    }
+}
+
+/// Checks for 100 conclusive operations before the first fault and 100 after the last heal, or 100
+/// in total without faults. High latency lowers the threshold ([`required_operations`]).
+pub(super) fn check_operation_counts(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    let required = required_operations(context.header);
+    let mut require = |when: &str, if_unanswered: &str, is_in_time: &dyn Fn(&Operation) -> bool| {
+        let attempts = context.history.operations.iter().filter(|it| is_in_time(it));
+        let count = attempts.clone().filter(|it| is_conclusive(it)).count();
+        if count < required {
+            // More load does not help if most operations fail.
+            let is_unanswered = count * 2 < attempts.count();
+            evidence.add_blocking_gap(
+                format!(
+                    "too few operations returned a conclusive result {when}: {count}, but at \
+                     least {required} are needed"
+                ),
+                if is_unanswered { if_unanswered } else { MORE_LOAD_REMEDY },
+            );
+        }
+    };
+    let Some(first_fault_ns) = first_fault_ns(context.timeline) else {
+        return require("in the whole run", FAILING_STORE_REMEDY, &|_| true);
+    };
+    let is_before = |it: &Operation| it.returned_ns().unwrap_or(it.invoked_ns) <= first_fault_ns;
+    require("before the first fault", FAILING_STORE_REMEDY, &is_before);
+    match last_heal_ns(context.timeline) {
+        Ok(healed_ns) => {
+            require("after the last heal", SLOW_RECOVERY_REMEDY, &|it| it.invoked_ns >= healed_ns);
+        }
+        Err(unhealed) => evidence.add_blocking_gap(
+            format!(
+                "the heal of {} was never verified, so the run does not show that the store \
+                 recovers",
+                unhealed.name()
+            ),
+            format!(
+                "look for the cause in the run's `squall.log`, or remove {} from `--faults`",
+                unhealed.kind
+            ),
+        ),
+    }
+}
+
+const MORE_LOAD_REMEDY: &str = "use a longer `--time` or a higher `--rate`";
+
+const FAILING_STORE_REMEDY: &str = "most operations fail even without a fault; test the clients \
+    with `squall doctor FILE`, or give a slow store a longer `--operation-timeout`";
+
+/// Counts the conclusive operations that overlap another. Excludes rejected operations, which race
+/// with nothing, and final reads, which are concurrent only with each other.
+pub(super) fn check_concurrency(context: &EvidenceContext<'_>, evidence: &mut RunEvidence) {
+    let final_ns = final_phase_start_ns(context.timeline);
+    let answered = context.history.operations.iter().filter(|it| is_conclusive(it));
+    let before_final = answered.filter(|operation| operation.invoked_ns < final_ns);
+    let mut intervals: Vec<(u64, u64)> =
+        before_final.filter_map(|it| Some((it.invoked_ns, it.returned_ns()?))).collect();
+    intervals.light_sort();
+    evidence.answered_operations = intervals.len() as u64;
+    evidence.overlapping_operations = count_overlapping(&intervals);
+    let clients = context.header.clients;
+    if clients > 1 && intervals.len() > 1 && evidence.overlapping_operations == 0 {
+        evidence.add_advisory_gap(
+            format!("no two operations overlapped, although there were {clients} clients"),
+            "to test concurrency, use a higher `--rate`",
+        );
+    }
+}
+
+/// Counts the sorted intervals that overlap another. Intervals that only touch do not overlap.
+fn count_overlapping(intervals: &[(u64, u64)]) -> u64 {
+    let (mut count, mut latest_end) = (0, 0);
+    for (index, &(start, end)) in intervals.iter().enumerate() {
+        let overlaps_next = intervals.get(index + 1).is_some_and(|next| next.0 < end);
+        count += u64::from(start < latest_end || overlaps_next);
+        latest_end = latest_end.max(end);
+    }
+    count
+}
+
+fn first_fault_ns(timeline: &Timeline) -> Option<u64> {
+    timeline.injected().filter_map(InjectionRecord::began_ns).min()
+}
+
+/// Returns the number of conclusive operations required. With high latency, as many as the clients
+/// can complete in one second suffice, but at least one per client.
+fn required_operations(header: &HistoryHeader) -> usize {
+    let clients = u64::from(header.clients.max(1));
+    let latency_us = header.extra.get(LATENCY_US).and_then(serde_json::Value::as_u64).unwrap_or(0);
+    let in_a_second = (clients * 1_000_000)
+        .checked_div(latency_us.saturating_mul(TRIPS_PER_OPERATION))
+        .map_or(usize::MAX, |count| usize::try_from(count.max(clients)).unwrap_or(usize::MAX));
+    OPERATIONS_MIN.min(in_a_second)
+}
+
+/// Returns when the last fault was healed, or `Err` with the first fault whose heal was never
+/// probed.
+fn last_heal_ns(timeline: &Timeline) -> Result<u64, &InjectionRecord> {
+    let mut last_ns = 0;
+    // A fault that was requested but never applied is reported as a separate gap.
+    for injection in timeline.injected().filter(|injection| injection.was_applied()) {
+        match injection.healed_ns {
+            Some(healed_ns) if injection.healed.is_some() => last_ns = last_ns.max(healed_ns),
+            _ => return Err(injection),
+        }
+    }
+    Ok(last_ns)
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::{RngExt, SeedableRng};
+
+    use super::*;
+
+    #[test]
+    fn overlap_agrees_with_comparing_all_pairs() {
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(48);
+        for _ in 0..500 {
+            let interval = |_| {
+                let start = rng.random_range(0..30);
+                (start, start + rng.random_range(1..6))
+            };
+            let mut all: Vec<(u64, u64)> = (0..7).map(interval).collect();
+            all.sort_unstable();
+            let meets = |a: usize, b: usize| a != b && all[a].0 < all[b].1 && all[b].0 < all[a].1;
+            let expected = (0..7).filter(|a| (0..7).any(|b| meets(*a, b))).count();
+            assert_eq!(count_overlapping(&all), expected as u64, "{all:?}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Works out what a run confirmed and what it could not observe.
+//!
+//! Finding no violation proves something only if the run could have revealed one. Each submodule
+//! examines one kind of evidence and records the result in [`RunEvidence`]. A run is `VALID` only
+//! if no [`EvidenceGap`] withholds that verdict (docs/verdicts.md).
+//!
+//! The evidence depends only on the history. It affects the verdict only if all phases ran, because
+//! a run that ended early may simply not have gathered it yet.
+
+mod access;
+mod faults;
+mod final_reads;
+mod leaders;
+mod load;
+
+use serde::Serialize;
+
+pub use self::access::{HistoryWorkloads, OBJECTS_FIELD, ObjectAccess, ObjectKind};
+pub use self::faults::store_refusal;
+pub(super) use self::final_reads::final_phase_start_ns;
+pub use self::final_reads::{WITHOUT_CLIENTS, WorkloadEvidence};
+pub use self::leaders::{LEADER_CLAIM, LEADER_WATCH};
+pub use self::load::OPERATIONS_MIN;
+use super::fault_notes;
+use super::timeline::Timeline;
+use super::vacuity::RULE;
+pub use crate::finding::REMEDY_PREFIX;
+use crate::finding::{RuleFinding, vacuous_finding};
+use crate::history::History;
+use crate::history::mark::HistoryHeader;
+
+/// Maximum number of objects or nodes that a message lists.
+const NAMES_MAX: usize = 5;
+
+/// A summary of the evidence that a run gathered, and of the gaps in it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RunEvidence {
+    /// Write and final-read counts for each workload.
+    pub workloads: Vec<WorkloadEvidence>,
+    /// Number of acknowledged writes invoked after the last heal; `None` in a run without faults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes_after_last_heal: Option<u64>,
+    /// Number of leader changes; `None` if leaders were not watched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_changes: Option<u64>,
+    /// Number of operations before the final reads that returned a conclusive result.
+    pub answered_operations: u64,
+    /// Number of conclusive operations that overlapped another in time.
+    pub overlapping_operations: u64,
+    /// The missing evidence. Gaps that are likely to have caused others come first.
+    pub gaps: Vec<EvidenceGap>,
+}
+
+/// A piece of evidence that a run lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct EvidenceGap {
+    /// Description of the missing evidence: lower case, without a full stop.
+    pub message: String,
+    /// Advice on how to obtain the evidence in the next run.
+    pub remedy: String,
+    /// Whether this gap makes the run `VACUOUS`. Otherwise it only limits what `VALID` covers.
+    pub withholds_valid: bool,
+}
+
+/// The inputs shared by all evidence checks.
+struct EvidenceContext<'a> {
+    header: &'a HistoryHeader,
+    history: &'a History,
+    timeline: &'a Timeline,
+    /// The objects that each operation reads and changes, in history order.
+    accesses: Vec<ObjectAccess<'a>>,
+    workloads: HistoryWorkloads<'a>,
+}
+
+impl RunEvidence {
+    /// Collects the evidence of a run that Squall recorded. Returns `None` for an external history.
+    pub fn from_history(history: &History, timeline: &Timeline) -> Option<RunEvidence> {
+        let header = history.header.as_ref();
+        let header = header.filter(|header| header.describes_run() || timeline.end.is_some())?;
+        let workloads = HistoryWorkloads::from_history(history);
+        let accesses = history.operations.iter().map(|it| workloads.object_access(it)).collect();
+        let context = EvidenceContext { header, history, timeline, accesses, workloads };
+        let mut evidence = RunEvidence::default();
+        // Failed fault commands come first, because they cause the other gaps.
+        faults::check_fault_commands(&context, &mut evidence);
+        load::check_writes_acknowledged(&context, &mut evidence);
+        load::check_operation_counts(&context, &mut evidence);
+        final_reads::check_objects_read(&context, &mut evidence);
+        final_reads::check_nodes_responded(&context, &mut evidence);
+        faults::check_fault_effects(&context, &mut evidence);
+        leaders::check_failover(&context, &mut evidence);
+        load::check_concurrency(&context, &mut evidence);
+        if fault_notes::unshifted_deadline_note(history).is_some() {
+            for gap in
+                evidence.gaps.iter_mut().filter(|gap| gap.remedy.ends_with(SLOW_RECOVERY_REMEDY))
+            {
+                gap.remedy =
+                    "remove the clock faults from `--faults`: they do not shift this store's \
+                     wall-clock deadlines, which can stall the store"
+                        .into();
+            }
+        }
+        Some(evidence)
+    }
+
+    /// Returns a `VACUOUS` finding for each gap that withholds `VALID`.
+    pub(super) fn findings(&self) -> impl Iterator<Item = RuleFinding> {
+        let withholding = self.gaps.iter().filter(|gap| gap.withholds_valid);
+        withholding.map(|gap| vacuous_finding(RULE, &gap.message, &gap.remedy))
+    }
+
+    /// Returns a note for each gap that does not withhold `VALID`.
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let limiting = self.gaps.iter().filter(|gap| !gap.withholds_valid);
+        limiting.map(|gap| format!("{}; {}", gap.message, gap.remedy))
+    }
+
+    /// Records a gap that withholds `VALID`.
+    fn add_blocking_gap(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
+        let (message, remedy) = (message.into(), remedy.into());
+        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: true });
+    }
+
+    /// Records something that the run did not test, and that `VALID` therefore does not cover.
+    fn add_advisory_gap(&mut self, message: impl Into<String>, remedy: impl Into<String>) {
+        let (message, remedy) = (message.into(), remedy.into());
+        self.gaps.push(EvidenceGap { message, remedy, withholds_valid: false });
+    }
+}
+
+/// Advice for a store that did not recover in time after the faults.
+const SLOW_RECOVERY_REMEDY: &str = "look for the cause in the node logs; if the store is just slow to recover, increase \
+     `returns` in the cluster file or `recovery_bound_ms` in the plan";
+
+/// Formats a sentence like `keys k1, k2 and 7 more were written …`, or `None` if `names` is empty.
+fn describe_names(names: &[&str], noun: &str, singular: &str, plural: &str) -> Option<String> {
+    let joined = names.iter().take(NAMES_MAX).copied().collect::<Vec<_>>().join(", ");
+    match names.len() {
+        0 => None,
+        1 => Some(format!("{noun} {joined} {singular}")),
+        count if count <= NAMES_MAX => Some(format!("{noun}s {joined} {plural}")),
+        count => Some(format!("{noun}s {joined} and {} more {plural}", count - NAMES_MAX)),
+    }
+}

@@ -1,0 +1,111 @@
+//! Builds notes on the limits of a run's faults: those outside the system's fault model, those that
+//! the machine could not inject, slow heals, and clocks that faults did not affect.
+
+use std::collections::BTreeMap;
+
+use super::timeline::{InjectionRecord, Timeline};
+use crate::escape::printable;
+use crate::history::History;
+use crate::history::mark::{LEFT_OUT, OUTSIDE_THE_FAULT_MODEL, UNMOVED_DEADLINE};
+use crate::seconds::seconds;
+
+/// Maximum length of a name in a note, in characters.
+const NAME_CHARS_MAX: usize = 40;
+/// Maximum length of the reason for skipping a fault: enough for a path and the kernel's error.
+const REASON_CHARS_MAX: usize = 300;
+
+/// Returns a note if the run requested faults that the system does not claim to tolerate, so that
+/// violations are to be expected.
+pub(super) fn outside_fault_model_note(history: &History) -> Option<String> {
+    let header = history.header.as_ref()?;
+    let listed = header.extra.get(OUTSIDE_THE_FAULT_MODEL)?.as_array()?;
+    let kinds: Vec<String> =
+        listed.iter().filter_map(|kind| Some(printable(kind.as_str()?, NAME_CHARS_MAX))).collect();
+    (!kinds.is_empty()).then(|| {
+        format!("the system does not claim to tolerate these faults: {}", kinds.join(", "))
+    })
+}
+
+/// Returns one note per reason for which the machine could not inject requested faults. The verdict
+/// does not cover those faults.
+pub(super) fn skipped_fault_notes(history: &History) -> Vec<String> {
+    let Some(header) = history.header.as_ref() else {
+        return Vec::new();
+    };
+    let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (kind, why) in
+        header.extra.get(LEFT_OUT).and_then(|kinds| kinds.as_object()).into_iter().flatten()
+    {
+        let why = printable(why.as_str().unwrap_or("no reason given"), REASON_CHARS_MAX);
+        by_reason.entry(why).or_default().push(printable(kind, NAME_CHARS_MAX));
+    }
+    let sentence = |(why, kinds): (String, Vec<String>)| {
+        format!("faults not tested: {}: {why}", kinds.join(", "))
+    };
+    by_reason.into_iter().map(sentence).collect()
+}
+
+/// Duration above which a heal is reported as unusually slow.
+const SLOW_HEAL_NS: u64 = 10_000_000_000;
+
+/// Returns a note if a heal took so long that the run lasted longer than planned.
+pub(super) fn slow_heal_note(timeline: &Timeline) -> Option<String> {
+    let took_ns = |injection: &InjectionRecord| {
+        injection
+            .healed_ns
+            .zip(injection.heal_asked_ns)
+            .map(|(end, begin)| end.saturating_sub(begin))
+    };
+    let slowest = timeline.injected().max_by_key(|injection| took_ns(injection))?;
+    let took_ns = took_ns(slowest).filter(|took_ns| *took_ns > SLOW_HEAL_NS)?;
+    Some(format!(
+        "healing {} took {}, so the run lasted longer than planned",
+        slowest.name(),
+        seconds(took_ns)
+    ))
+}
+
+/// Returns a note if a node waited for a deadline on its shifted clock, which the kernel compared
+/// with the real clock. Such a wait is off by the fault's offset.
+pub(super) fn unshifted_deadline_note(history: &History) -> Option<String> {
+    let line = history.harness_events(UNMOVED_DEADLINE).next()?;
+    let [node, call] = ["node", "call"]
+        .map(|field| printable(line.value[field].as_str().unwrap_or_default(), NAME_CHARS_MAX));
+    Some(format!(
+        "clock faults do not shift the wall-clock deadlines of {call}, which {node} uses; such \
+         waits can last too long, so if the node stalls, the cause could be Squall rather than \
+         the store"
+    ))
+}
+
+/// Returns a note for each node that read the clock in a way that bypasses clock faults, or that
+/// could not be monitored.
+pub(super) fn clock_bypass_notes(timeline: &Timeline) -> Vec<String> {
+    let sentence = |watch: &super::timeline::ClockReadObservation| {
+        let node = printable(&watch.node, NAME_CHARS_MAX);
+        if let Some(reason) = &watch.reason {
+            return Some(format!(
+                "cannot determine whether clock faults affect {node}: {}",
+                printable(reason, 4 * NAME_CHARS_MAX)
+            ));
+        }
+        let program = watch
+            .program
+            .as_ref()
+            .map_or_else(String::new, |name| format!(" (`{}`)", printable(name, NAME_CHARS_MAX)));
+        match (watch.n_past, watch.n_unreached) {
+            (0, 0) => None,
+            (0, n) => Some(format!(
+                "clock faults do not affect {n} processes of {node}{program}: they run without \
+                 Squall's clock interception"
+            )),
+            (n, _) => Some(format!(
+                "clock faults do not affect {node}{program}: the program reads the clock through \
+                 direct system calls, which Squall does not intercept ({n} of the {} system calls \
+                 observed were such clock reads)",
+                watch.n_calls
+            )),
+        }
+    };
+    timeline.clock_watches.iter().filter_map(sentence).collect()
+}

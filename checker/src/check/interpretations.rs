@@ -1,0 +1,489 @@
+//! Checks a file that has several plausible interpretations, and reports only a verdict that holds
+//! in all of them.
+
+use std::num::NonZeroU8;
+
+use rustc_hash::FxHashMap;
+
+use super::linearizable::{CheckOptions, ModelSource};
+use super::{
+    AvailableTraces, CheckAssumptions, CheckResult, check_history_with, check_with_assumptions,
+    key_value, model_fit, unknown_functions,
+};
+use crate::finding::RuleFinding;
+use crate::formats::EventOrder;
+use crate::formats::interpret::{
+    ElementSource, Interpretation, InterpretationSet, NullReadSemantics, UnwrittenValue,
+    has_multi_key_operations, infer_element_source, initial_flag, with_initial, with_initial_count,
+    with_initial_writes,
+};
+use crate::history::History;
+use crate::history::operation::{KeyId, OpFunction, Operation, Outcome};
+use crate::history::values::ValueId;
+use crate::invariants::{
+    InvariantRule, has_fencing_tokens, has_stale_fencing_token, max_permits_held,
+    results_may_be_unrelated,
+};
+use crate::model::ModelChoice;
+use crate::transactions::{IsolationLevel, IsolationReport};
+use crate::verdict::Verdict;
+
+const RULE: &str = "interpretation";
+
+/// Checks every interpretation of a history file. If their verdicts differ, the verdict is unknown
+/// and the finding names the option that selects one.
+pub fn check_interpretations(
+    interpretations: &InterpretationSet,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+) -> CheckResult {
+    check_interpretations_at(interpretations, traces, config, None)
+}
+
+/// Like [`check_interpretations`], but at an isolation level that overrides the history's header.
+pub fn check_interpretations_at(
+    interpretations: &InterpretationSet,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    level: Option<IsolationLevel>,
+) -> CheckResult {
+    let mut result = check_all_interpretations(interpretations, traces, config, level);
+    result.notes.extend(interpretations.omission_notes());
+    result
+}
+
+fn check_all_interpretations(
+    interpretations: &InterpretationSet,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    level: Option<IsolationLevel>,
+) -> CheckResult {
+    let assumptions = CheckAssumptions {
+        level,
+        initial_state_unknown: !interpretations.initial_is_known,
+        lacks_real_time: interpretations.lacks_real_time,
+    };
+    let check = |history: &History| {
+        let result = check_interpretation(history, traces, config, assumptions, interpretations);
+        key_value::downgrade_for_unchecked_fields(history, &interpretations.fields, result)
+    };
+    let mut candidates: Vec<&Interpretation> =
+        std::iter::once(&interpretations.main).chain(&interpretations.others).collect();
+    // `[7]` may be a set or a counter value in brackets; the requested model decides.
+    if let Some(model) = config.model.filter(|_| candidates.len() > 1) {
+        let fits = |one: &&Interpretation| match ModelChoice::infer(&one.history) {
+            guessed @ (ModelChoice::Set | ModelChoice::Counter) => guessed.noun() == model.noun(),
+            _ => true,
+        };
+        if candidates.iter().any(fits) {
+            candidates.retain(fits);
+        }
+    }
+    let flags: Vec<&[&'static str]> = candidates.iter().map(|one| &one.flags[..]).collect();
+    let breaks_ties = matches!(candidates[..], [main, other]
+        if other.history.moments.only_break_ties() && main.flags == [EventOrder::Time.flag()]);
+    let result =
+        combine_interpretations(&flags, breaks_ties, |index| check(&candidates[index].history));
+    let is_guessed = result.examination.chosen == ModelSource::Guessed && result.levels.is_none();
+    let result = match result.verdict {
+        Verdict::Invalid if is_guessed => {
+            model_fit::downgrade_if_model_misfits(interpretations, result, check)
+        }
+        _ => result,
+    };
+    if result.verdict != Verdict::Invalid {
+        return result;
+    }
+    // Treating an operation as indeterminate only permits more, so only an invalid verdict can
+    // change.
+    let others = interpretations.possible_failures.iter().filter_map(|doubted| {
+        let other = check(&doubted.as_indeterminate(&interpretations.main.history)?);
+        (other.verdict != Verdict::Invalid).then_some((doubted, other))
+    });
+    let others: Vec<_> = others.collect();
+    let Some((doubted, _)) = others.first() else { return result };
+    let mut alternatives = vec![(format!("`{}`", doubted.ignore_option), &result)];
+    alternatives.extend(
+        others.iter().map(|(doubted, other)| (format!("`{}`", doubted.failure_option), other)),
+    );
+    let reason = "the history has an unrecognized field that might mean that an operation failed";
+    ambiguous_result(reason, &alternatives, result.clone())
+}
+
+/// Checks each interpretation with `check` and combines the verdicts. `flags` holds the options
+/// that select each one, most likely first. `breaks_ties` means that there are two, ordered by
+/// timestamps and by lines, and that line order only breaks timestamp ties.
+pub(super) fn combine_interpretations(
+    flags: &[&[&'static str]],
+    breaks_ties: bool,
+    mut check: impl FnMut(usize) -> CheckResult,
+) -> CheckResult {
+    let undecided = |main: &CheckResult, index: usize, other: &CheckResult| {
+        let differs = |flags: &[&'static str], than: &[&'static str]| {
+            // An interpretation that no option selects has a description instead of a flag.
+            let differing = flags.iter().filter(|flag| !than.contains(flag)).copied();
+            let (options, mut parts): (Vec<&str>, Vec<&str>) =
+                differing.partition(|flag| flag.starts_with("--"));
+            let quoted = format!("`{}`", options.join(" "));
+            if !options.is_empty() {
+                parts.push(&quoted);
+            }
+            if parts.is_empty() { "no extra options".to_owned() } else { parts.join(" and ") }
+        };
+        let one = (differs(flags[0], flags[index]), main);
+        let two = (differs(flags[index], flags[0]), other);
+        ambiguous_result("this history can be interpreted in two ways", &[one, two], main.clone())
+    };
+    if breaks_ties {
+        // Line order is stricter than timestamp order: valid by lines implies valid by timestamps,
+        // and invalid by timestamps implies invalid by lines.
+        let by_lines = check(1);
+        let holds = |levels: &IsolationReport| {
+            levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true)
+        };
+        if by_lines.verdict == Verdict::Valid && by_lines.levels.as_ref().is_none_or(holds) {
+            return by_lines;
+        }
+        let by_time = check(0);
+        return match by_time.verdict {
+            Verdict::Invalid => by_time,
+            verdict if verdict == by_lines.verdict => by_time,
+            _ => undecided(&by_time, 1, &by_lines),
+        };
+    }
+    let main = check(0);
+    let mut by_time = None;
+    for (index, flags) in flags.iter().enumerate().skip(1) {
+        let result = check(index);
+        if result.verdict != main.verdict {
+            return undecided(&main, index, &result);
+        }
+        if *flags == [EventOrder::Time.flag()] && main.verdict == Verdict::Invalid {
+            by_time = Some(result);
+        }
+    }
+    // If both orders are invalid, timestamp order gives the clearer explanation.
+    by_time.unwrap_or(main)
+}
+
+/// Builds an unknown verdict that lists the conflicting `alternatives` and the option for each.
+fn ambiguous_result(
+    reason: &str,
+    alternatives: &[(String, &CheckResult)],
+    result: CheckResult,
+) -> CheckResult {
+    let verdicts: Vec<String> = alternatives
+        .iter()
+        .map(|(flag, alternative)| format!("{} with {flag}", alternative.verdict))
+        .collect();
+    let reasons = alternatives
+        .iter()
+        .filter(|(_, alternative)| alternative.verdict == Verdict::Invalid)
+        .flat_map(|(flag, alternative)| {
+            let decisive = alternative.decisive_finding();
+            decisive.map(|finding| {
+                let evidence =
+                    finding.evidence.first().map_or_else(String::new, |first| format!(": {first}"));
+                format!("with {flag}: {}{evidence}", finding.message)
+            })
+        });
+    let finding = RuleFinding::new(
+        RULE,
+        Verdict::Unknown,
+        format!("{reason}; the verdict is {}", verdicts.join(", ")),
+    )
+    .with_evidence(reasons);
+    CheckResult { verdict: Verdict::Unknown, findings: vec![finding], witness: None, ..result }
+}
+
+/// Checks one interpretation. Avoids false positives from guessing the meaning of results, the
+/// model, or the initial values of registers.
+fn check_interpretation(
+    history: &History,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+    interpretations: &InterpretationSet,
+) -> CheckResult {
+    if history.is_native() && ModelChoice::from_header(history).is_some() {
+        return check_with_assumptions(history, traces, config, assumptions);
+    }
+    let check = |history: &History| {
+        check_with_known_elements(history, traces, config, assumptions, interpretations)
+    };
+    if config.model.is_some_and(|model| model.noun() == ModelChoice::Counter.noun()) {
+        // A counter that is only read keeps its initial value, like a register.
+        let only_reads = history.operations.iter().all(|operation| operation.f == OpFunction::Read);
+        if only_reads && history.initial.is_some() {
+            let as_register = CheckOptions { model: Some(ModelChoice::Register), ..*config };
+            return check_with_assumptions(history, traces, &as_register, assumptions);
+        }
+        return check(history);
+    }
+    match infer_element_source(history) {
+        None | Some((ElementSource::Argument, _)) => check(history),
+        Some((ElementSource::Returned, returned)) => {
+            let mut result = check(&returned);
+            result.notes.push(
+                "the value returned by each add or enqueue was treated as the added element, \
+                 because later reads or dequeues returned those values"
+                    .to_owned(),
+            );
+            result
+        }
+        Some((ElementSource::Ambiguous, returned)) => {
+            let (by_argument, returned) = (check(history), check(&returned));
+            if by_argument.verdict == returned.verdict {
+                return by_argument;
+            }
+            let reason = "add or enqueue operations returned values that may or may not be the added \
+                 elements (record only the element to avoid this)";
+            let alternatives = [
+                ("each operation's argument treated as the added element".to_owned(), &by_argument),
+                (
+                    "each operation's return value treated as the added element".to_owned(),
+                    &returned,
+                ),
+            ];
+            ambiguous_result(reason, &alternatives, by_argument.clone())
+        }
+    }
+}
+
+/// Checks an interpretation in which the added elements are unambiguous.
+fn check_with_known_elements(
+    history: &History,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+    interpretations: &InterpretationSet,
+) -> CheckResult {
+    let result = check_with_assumptions(history, traces, config, assumptions);
+    let model = result.examination.model;
+    let is_guessed = result.examination.chosen == ModelSource::Guessed;
+    if result.levels.is_some() {
+        return result;
+    }
+    if is_guessed
+        && result.verdict == Verdict::Unknown
+        && let Some(question) =
+            unknown_functions::unknown_functions_finding(history, &interpretations.fields)
+    {
+        let line = result.decisive_finding().map(|finding| finding.message.clone());
+        return CheckResult { findings: vec![question.with_evidence(line)], ..result };
+    }
+    if result.verdict == Verdict::Unknown {
+        return unknown_functions::add_custom_model_hint(result);
+    }
+    if result.verdict != Verdict::Invalid {
+        let has_stale_token =
+            is_guessed && model == ModelChoice::Mutex && has_stale_fencing_token(history);
+        return if has_stale_token && result.verdict == Verdict::Valid {
+            compare_with_models(history, traces, config, result, &[ModelChoice::FencedLock])
+        } else {
+            result
+        };
+    }
+    if is_guessed && history.operations.iter().all(|operation| operation.f == OpFunction::Read) {
+        let message = format!(
+            "this history has only reads, so its model cannot be inferred; set it with `--model`, \
+             {}",
+            suggest_model_flag(history)
+        );
+        return CheckResult {
+            verdict: Verdict::Unknown,
+            findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+            witness: None,
+            ..result
+        };
+    }
+    let weaker = if is_guessed { weaker_models(history, model) } else { Vec::new() };
+    let result = compare_with_models(history, traces, config, result, &weaker);
+    match result.verdict {
+        Verdict::Invalid => recheck_initial_state(history, traces, config, result, interpretations),
+        _ => result,
+    }
+}
+
+/// Compares the result of a guessed model with those of the `others` that support the history. If
+/// any verdict differs, returns an unknown verdict that lists those models.
+fn compare_with_models(
+    history: &History,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    result: CheckResult,
+    others: &[ModelChoice],
+) -> CheckResult {
+    let is_supported = |model: &&ModelChoice| {
+        InvariantRule::for_model(**model).is_none_or(|rule| rule.supports_history(history))
+    };
+    let results = others.iter().filter(is_supported).map(|&model| {
+        (
+            model,
+            check_history_with(history, traces, &CheckOptions { model: Some(model), ..*config }),
+        )
+    });
+    let differ: Vec<(ModelChoice, CheckResult)> =
+        results.filter(|(_, other)| other.verdict != result.verdict).collect();
+    if differ.is_empty() {
+        return result;
+    }
+    let flag = |model: ModelChoice| format!("`--model {}`", model.name());
+    let mut alternatives = vec![(flag(result.examination.model), &result)];
+    alternatives.extend(differ.iter().map(|(model, other)| (flag(*model), other)));
+    ambiguous_result(
+        "the model cannot be inferred from the operations",
+        &alternatives,
+        result.clone(),
+    )
+}
+
+/// Returns the weaker models that could be meant when `model` was only guessed. docs/checking.md
+/// has the complete list.
+fn weaker_models(history: &History, model: ModelChoice) -> Vec<ModelChoice> {
+    match model {
+        ModelChoice::Queue => vec![ModelChoice::UnorderedQueue, ModelChoice::TotalQueue],
+        ModelChoice::UnorderedQueue => vec![ModelChoice::TotalQueue],
+        ModelChoice::Bank => vec![ModelChoice::OverdraftBank],
+        ModelChoice::Ledger => vec![ModelChoice::OverdraftBank],
+        ModelChoice::Set => vec![ModelChoice::TolerantSet],
+        ModelChoice::Counter => {
+            let plain = results_may_be_unrelated(history).then_some(ModelChoice::PlainCounter);
+            [ModelChoice::TolerantCounter].into_iter().chain(plain).collect()
+        }
+        ModelChoice::Mutex => {
+            // Fencing tokens indicate a lock rather than a semaphore.
+            let permits = if has_fencing_tokens(history) { 0 } else { max_permits_held(history) };
+            let permits = u8::try_from(permits).ok().and_then(NonZeroU8::new);
+            let semaphore = permits.map(|permits| ModelChoice::Semaphore(Some(permits)));
+            [ModelChoice::ReentrantLock, ModelChoice::Lock].into_iter().chain(semaphore).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Re-examines an invalid result that may only be due to an unspecified initial state.
+fn recheck_initial_state(
+    history: &History,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    result: CheckResult,
+    interpretations: &InterpretationSet,
+) -> CheckResult {
+    match result.examination.model {
+        _ if interpretations.initial_is_known => result,
+        ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv => {
+            recheck_with_initial_values(history, traces, config, result, interpretations.nulls)
+        }
+        ModelChoice::Counter | ModelChoice::PlainCounter => {
+            recheck_with_initial_count(history, traces, config, result)
+        }
+        _ => result,
+    }
+}
+
+/// Rechecks a counter, taking a value read before any addition was invoked as its initial value.
+fn recheck_with_initial_count(
+    history: &History,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    result: CheckResult,
+) -> CheckResult {
+    let Some(first) = infer_initial_count(history) else { return result };
+    let Some(counted) = with_initial_count(history, first) else { return result };
+    let rechecked = check_history_with(&counted, traces, config);
+    if rechecked.verdict == Verdict::Invalid {
+        return result;
+    }
+    let alternatives = [
+        ("`--init 0`".to_owned(), &result),
+        (format!("`{}`", initial_flag(&first.to_string())), &rechecked),
+    ];
+    ambiguous_result(
+        "a counter was read as nonzero before any add to it was invoked",
+        &alternatives,
+        result.clone(),
+    )
+}
+
+/// Returns the value of all reads before the first addition, if they agree and it is not 0.
+fn infer_initial_count(history: &History) -> Option<i64> {
+    let mut begun_ns: FxHashMap<Option<KeyId>, u64> = FxHashMap::default();
+    for addition in history.operations.iter().filter(|one| one.f != OpFunction::Read) {
+        let first_ns = begun_ns.entry(addition.key).or_insert(u64::MAX);
+        *first_ns = addition.invoked_ns.min(*first_ns);
+    }
+    let is_before = |read: &&Operation| {
+        let begun_ns = begun_ns.get(&read.key).copied().unwrap_or(u64::MAX);
+        read.f == OpFunction::Read
+            && read.outcome == Outcome::Ok
+            && read.returned_ns().is_some_and(|ended_ns| ended_ns < begun_ns)
+    };
+    let reads = history.operations.iter().filter(is_before);
+    let mut seen = reads.filter_map(|read| read.observed()?.integer());
+    let first = seen.next().filter(|first| *first != 0)?;
+    seen.all(|other| other == first).then_some(first)
+}
+
+/// Rechecks registers, taking values that were read before any write of them as initial values.
+fn recheck_with_initial_values(
+    history: &History,
+    traces: AvailableTraces<'_>,
+    config: &CheckOptions<'_>,
+    result: CheckResult,
+    nulls: NullReadSemantics,
+) -> CheckResult {
+    let unwritten = UnwrittenValue::find_all(history);
+    let Some(first) = unwritten.first() else { return result };
+    let as_null = ("`--init nil`".to_owned(), &result);
+    let (flag, other) = if !has_multi_key_operations(history)
+        && unwritten.iter().all(|one| one.value == first.value)
+    {
+        (initial_flag(&first.value), with_initial(history, &first.value, nulls))
+    } else {
+        (String::new(), with_initial_writes(history, &unwritten))
+    };
+    let Some(other) = other else { return result };
+    let rechecked = check_history_with(&other, traces, config);
+    match rechecked.verdict {
+        // The history is invalid whatever the initial values were.
+        Verdict::Invalid if flag.is_empty() || first.follows_read_of_null(history) => result,
+        Verdict::Invalid => {
+            let note = format!(
+                "checked with `{flag}`, because a read returned this initial value before any \
+                 write of the value was invoked; the history is also invalid without the flag"
+            );
+            CheckResult { notes: rechecked.notes.into_iter().chain([note]).collect(), ..rechecked }
+        }
+        _ if flag.is_empty() => {
+            let reason = "some reads returned a value before any write of that value was invoked (if the \
+                 values were written before the history began, record those writes too)";
+            let as_read = (
+                "the values of those reads treated as the registers' initial values".to_owned(),
+                &rechecked,
+            );
+            ambiguous_result(reason, &[as_null, as_read], result.clone())
+        }
+        _ => ambiguous_result(
+            "a value was read before any write of it was invoked",
+            &[as_null, (format!("`{flag}`"), &rechecked)],
+            result.clone(),
+        ),
+    }
+}
+
+/// Suggests a `--model` option for a read-only history, based on the first value read.
+fn suggest_model_flag(history: &History) -> &'static str {
+    let seen = history
+        .operations
+        .iter()
+        .filter_map(|operation| operation.observed())
+        .find(|&seen| seen != ValueId::NULL);
+    let seen = seen.map(|seen| history.value(seen)).unwrap_or_default();
+    match seen.as_bytes().first() {
+        Some(b'{') if seen.starts_with("{\"set\":") => "such as `--model set` for a set",
+        Some(b'{') => "such as `--model bank` for bank accounts",
+        Some(b'[') => "such as `--model set` for a set",
+        _ => "such as `--model register` for a register",
+    }
+}

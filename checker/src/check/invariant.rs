@@ -1,0 +1,131 @@
+//! Summarises an invariant check over all objects: the first violation, the number of further
+//! violations, and the objects that were never observed. The findings are named after the model.
+
+use super::linearizable::{ObjectCheckReport, undecided_finding};
+use super::vacuity::RECORD_READS_REMEDY;
+use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
+use crate::history::History;
+use crate::invariants::{InvariantRule, count_unpolled_messages};
+use crate::linearizability::{LinearizabilityWitness, ObjectResult, first_object_violation};
+use crate::model::ModelChoice;
+use crate::verdict::Verdict;
+
+/// Returns at most one finding per verdict, and the witness of the earliest certain violation.
+pub(super) fn invariant_findings(
+    history: &History,
+    report: &ObjectCheckReport,
+    rule: &InvariantRule,
+) -> (Vec<RuleFinding>, Option<LinearizabilityWitness>) {
+    let name = report.model.name();
+    let objects = &report.objects;
+    let is_tested = |object: &ObjectResult| {
+        matches!(object.verdict(), Verdict::Unknown | Verdict::Invalid)
+            || rule.has_observation(history, operation_indices(object))
+    };
+    if !objects.is_empty() && !objects.iter().any(is_tested) {
+        // No object was observed, and none has a violation such as a lost element.
+        return (vec![unobserved_finding(history, report, rule)], None);
+    }
+    let witness =
+        first_object_violation(objects).and_then(|object| object.witness(history, report.model));
+    let violation = witness.as_ref().map(|witness| {
+        let others =
+            objects.iter().filter(|object| object.verdict() == Verdict::Invalid).count() - 1;
+        let others = (others > 0).then(|| report.describe_other_invalid(others));
+        let message = format!("{} {}", witness.key_name(), witness.verb());
+        RuleFinding::violation(name, ViolationClass::Safety, message)
+            .with_evidence([witness.sentence.clone()])
+            .with_evidence(witness.because.iter().cloned().chain(others))
+    });
+    let repeated =
+        violation.is_some().then(|| describe_duplicates(history, report, rule)).flatten();
+    let findings = violation
+        .map(|violation| violation.with_evidence(repeated))
+        .into_iter()
+        .chain(undecided_finding(name, history, report))
+        .chain(valid_finding(history, report, rule))
+        .collect();
+    (findings, witness)
+}
+
+fn unobserved_finding(
+    history: &History,
+    report: &ObjectCheckReport,
+    rule: &InvariantRule,
+) -> RuleFinding {
+    let message = format!(
+        "{}, so there was nothing to check{}",
+        rule.vacuous_message,
+        unpolled_suffix(history, report)
+    );
+    vacuous_finding(report.model.name(), &message, RECORD_READS_REMEDY)
+}
+
+/// Returns the finding for a history in which every object is valid, and otherwise `None`.
+fn valid_finding(
+    history: &History,
+    report: &ObjectCheckReport,
+    rule: &InvariantRule,
+) -> Option<RuleFinding> {
+    let (name, objects) = (report.model.name(), &report.objects);
+    if objects.is_empty() || objects.iter().any(|object| object.verdict() != Verdict::Valid) {
+        return None;
+    }
+    let is_observed =
+        |object: &&ObjectResult| rule.has_observation(history, operation_indices(object));
+    let n_unobserved = objects.len() - objects.iter().filter(is_observed).count();
+    if n_unobserved == objects.len() {
+        return Some(unobserved_finding(history, report, rule));
+    }
+    let subject = match objects.len() {
+        1 => format!("the {}", report.model.noun()),
+        _ => format!("each of {}", report.describe_count()),
+    };
+    let unobserved = (n_unobserved > 0).then(|| {
+        format!("{n_unobserved} of these objects were never observed, so they were not tested")
+    });
+    let message = format!("{subject} {}{}", rule.valid_message, unpolled_suffix(history, report));
+    let evidence = unobserved.into_iter().chain(describe_duplicates(history, report, rule));
+    Some(RuleFinding::new(name, Verdict::Valid, message).with_evidence(evidence))
+}
+
+/// Returns a message suffix that counts the acknowledged log messages that were never polled.
+fn unpolled_suffix(history: &History, report: &ObjectCheckReport) -> String {
+    let logs = report.objects.iter().filter(|_| report.model == ModelChoice::Log);
+    match logs.map(|log| count_unpolled_messages(history, operation_indices(log))).sum::<usize>() {
+        0 => String::new(),
+        1 => "; 1 acknowledged message was never polled".to_owned(),
+        many => format!("; {many} acknowledged messages were never polled"),
+    }
+}
+
+/// Describes the duplicate dequeues, for models that allow them.
+fn describe_duplicates(
+    history: &History,
+    report: &ObjectCheckReport,
+    rule: &InvariantRule,
+) -> Option<String> {
+    let counts = report
+        .objects
+        .iter()
+        .map(|object| rule.duplicate_count(history, operation_indices(object)));
+    let name = report.model.name();
+    match counts.sum::<usize>() {
+        0 => None,
+        1 => Some(format!(
+            "1 element was dequeued more often than it was enqueued, which the model `{name}` \
+             allows"
+        )),
+        many => Some(format!(
+            "{many} elements were dequeued more often than they were enqueued, which the model \
+             `{name}` allows"
+        )),
+    }
+}
+
+fn operation_indices(object: &ObjectResult) -> &[u32] {
+    match object {
+        ObjectResult::Other(result) => &result.places,
+        ObjectResult::Register(_) => &[],
+    }
+}

@@ -1,0 +1,363 @@
+//! Checks the isolation levels of transactions and summarises them as one finding.
+//!
+//! The required level is the one that the store guarantees; it is never guessed. If none is
+//! specified, a strictly serializable history is valid, and one that violates read committed is
+//! invalid. In between, the verdict is unknown and the finding lists the levels that hold.
+
+use super::linearizable::{CheckOptions, ObjectCheckReport};
+use super::timeline::{InjectionRecord, Timeline};
+use super::vacuity::RECORD_READS_REMEDY;
+use super::{CheckAssumptions, CheckResult, ClientCheckResult, operations};
+use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
+use crate::formats::interpret::initial_flag;
+use crate::history::History;
+use crate::history::mark::PROMISES;
+use crate::history::operation::Operation;
+use crate::model::ModelChoice;
+use crate::transactions::{
+    AssumedInitialValue, IsolationLevel, IsolationReport, IsolationViolation, Options,
+    OrderConstraint, parse_transactions,
+};
+use crate::verdict::Verdict;
+
+pub(super) const RULE: &str = "isolation";
+
+/// Default explanation for an undecided level.
+pub(super) const UNKNOWN_VERSION_ORDER: &str =
+    "the reads leave the order of too many writes unknown";
+
+/// Converts checked isolation levels into a result that names the faults active during a violation.
+pub(super) fn result_from_levels(
+    config: &CheckOptions<'_>,
+    levels: IsolationReport,
+    timeline: &Timeline,
+) -> ClientCheckResult {
+    ClientCheckResult {
+        report: ObjectCheckReport::for_transactions(config),
+        findings: isolation_findings(&levels, timeline),
+        witness: None,
+        levels: Some(levels),
+    }
+}
+
+/// Checks isolation levels if the history consists of transactions, or if a level was specified for
+/// plain reads and writes. Returns `None` if another model was requested or declared, or if reads
+/// are so ambiguous that only the slower whole-store search can decide.
+pub(super) fn check_isolation(
+    history: &History,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+    timeline: &Timeline,
+) -> Option<ClientCheckResult> {
+    let level = match config.model {
+        None | Some(ModelChoice::Counter | ModelChoice::PlainCounter) => {
+            assumptions.level.or_else(|| declared_level(history))
+        }
+        // The `kv` model implies strict serializability.
+        Some(ModelChoice::Kv) => assumptions.level.or(Some(IsolationLevel::STRICT_SERIALIZABLE)),
+        Some(_) => Some(assumptions.level?),
+    };
+    let is_txn = |operation| history.function(operation) == "txn";
+    if !history.operations.iter().all(is_txn) {
+        let level = if config.model.is_none() { level } else { assumptions.level };
+        let is_kv = matches!(config.model, None | Some(ModelChoice::Kv));
+        let list_level =
+            || (is_kv && has_list_appends(history)).then_some(IsolationLevel::STRICT_SERIALIZABLE);
+        return operations::check_operations_at_level(
+            history,
+            config,
+            assumptions,
+            level.or_else(list_level)?,
+            timeline,
+        );
+    }
+    let model = ModelChoice::from_header(history).unwrap_or_else(|| ModelChoice::infer(history));
+    if level.is_none() && model != ModelChoice::Kv {
+        return None;
+    }
+    let mut transactions = parse_transactions(history, !assumptions.initial_state_unknown)?.ok()?;
+    // The counter model decides whether the results of increments are checked.
+    match config.model {
+        Some(ModelChoice::Counter | ModelChoice::PlainCounter)
+            if !transactions.has_increments() =>
+        {
+            return None;
+        }
+        Some(ModelChoice::Counter) => transactions = transactions.with_increment_results(true),
+        Some(ModelChoice::PlainCounter) => {
+            transactions = transactions.with_increment_results(false)
+        }
+        _ => {}
+    }
+    let options = Options::default().with_stop(config.options.stop);
+    let mut levels = IsolationReport::check(&transactions, &options).ok()?;
+    levels.promised = level;
+    levels.has_real_time = !assumptions.lacks_real_time;
+    let mut checked = result_from_levels(config, levels, timeline);
+    // No level can be confirmed if the result of some transaction could not be interpreted.
+    if let Some(doubt) = history.doubts.first() {
+        let may_hold = |finding: &&mut RuleFinding| finding.verdict != Verdict::Invalid;
+        for finding in checked.findings.iter_mut().filter(may_hold) {
+            *finding = RuleFinding::new(RULE, Verdict::Unknown, doubt.reason.clone());
+        }
+    }
+    Some(checked)
+}
+
+/// Returns whether a plain `append` adds a non-string value, which makes its key a list.
+fn has_list_appends(history: &History) -> bool {
+    let is_list_append = |operation: &Operation| {
+        history.function(operation) == "append"
+            && !history.value(operation.argument).starts_with('"')
+    };
+    history.functions.find("append").is_some() && history.operations.iter().any(is_list_append)
+}
+
+/// Returns the isolation level that the history's header declares.
+pub(super) fn declared_level(history: &History) -> Option<IsolationLevel> {
+    history.header.as_ref()?.extra.get(PROMISES)?.as_str()?.parse().ok()
+}
+
+/// Returns whether the whole-store search would demand strict serializability of transactions,
+/// although the store is not declared to guarantee it.
+pub(super) fn is_search_too_strict(
+    history: &History,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+) -> bool {
+    let is_txn = |operation| history.function(operation) == "txn";
+    config.model.is_none()
+        && assumptions.level.or_else(|| declared_level(history))
+            != Some(IsolationLevel::STRICT_SERIALIZABLE)
+        && !history.operations.is_empty()
+        && history.operations.iter().all(is_txn)
+}
+
+/// Downgrades violations to unknown, since the store may still satisfy a weaker isolation level.
+pub(super) fn downgrade_violations(findings: Vec<RuleFinding>) -> Vec<RuleFinding> {
+    let downgrade = |finding: RuleFinding| {
+        if finding.verdict != Verdict::Invalid {
+            return finding;
+        }
+        let message = "the isolation levels could not be checked, because it is ambiguous which write a \
+             read observed; make every written value unique";
+        RuleFinding::new(RULE, Verdict::Unknown, message)
+            .with_evidence([finding.message])
+            .with_evidence(finding.evidence)
+    };
+    findings.into_iter().map(downgrade).collect()
+}
+
+/// Builds the result for checked transactions without a surrounding history. `level` is the
+/// isolation level that the store guarantees.
+pub fn check_levels(mut levels: IsolationReport, level: Option<IsolationLevel>) -> CheckResult {
+    levels.promised = level;
+    let findings = isolation_findings(&levels, &Timeline::default());
+    CheckResult {
+        verdict: Verdict::merge(findings.iter().map(|finding| finding.verdict)),
+        interrupted: false,
+        findings,
+        examination: ObjectCheckReport::for_transactions(&CheckOptions::default()),
+        witness: None,
+        levels: Some(levels),
+        notes: Vec::new(),
+    }
+}
+
+/// Returns the isolation finding, with the faults that were active during a violation.
+fn isolation_findings(levels: &IsolationReport, timeline: &Timeline) -> Vec<RuleFinding> {
+    let level = levels.promised.or(levels.asked);
+    let found = match level {
+        Some(level) => finding_for_level(levels, level),
+        None => finding_without_level(levels),
+    };
+    let found =
+        match levels.assumed_initial_value(level.unwrap_or(IsolationLevel::STRICT_SERIALIZABLE)) {
+            Some(before) if found.verdict == Verdict::Valid => initial_value_finding(before),
+            Some(before) if found.verdict == Verdict::Unknown => {
+                let note = format!(
+                    "checked with {} as an initial value of `{}`, because it was read before any \
+                 transaction wrote it; the history is invalid with `--init nil`",
+                    before.value, before.key
+                );
+                found.with_evidence([note])
+            }
+            _ if levels.n_reads == 0 && found.verdict != Verdict::Invalid => {
+                let message = "no committed transaction read anything, so isolation was not tested";
+                vacuous_finding(RULE, message, RECORD_READS_REMEDY)
+            }
+            _ => found,
+        };
+    let active_faults = (found.verdict == Verdict::Invalid)
+        .then(|| describe_active_faults(levels, timeline))
+        .flatten();
+    let why = if found.verdict == Verdict::Invalid { &[] } else { &levels.open_because[..] };
+    // Skip reasons that the message already contains.
+    let why = why.iter().filter(|why| !found.message.contains(*why)).cloned().collect::<Vec<_>>();
+    vec![
+        found
+            .with_evidence(active_faults)
+            .with_evidence(describe_undecided_levels(levels))
+            .with_evidence(why),
+    ]
+}
+
+/// Lists the faults that were active during the decisive violation.
+fn describe_active_faults(levels: &IsolationReport, timeline: &Timeline) -> Option<String> {
+    let (from_ns, to_ns) = levels.primary_violation()?.span_ns();
+    let is_active = |injection: &&InjectionRecord| {
+        let began = injection.applied_ns.or(injection.asked_ns).is_some_and(|began| began <= to_ns);
+        injection.skipped.is_none()
+            && began
+            && injection.healed_ns.is_none_or(|ended| ended >= from_ns)
+    };
+    let names: Vec<String> =
+        timeline.injections.iter().filter(is_active).map(InjectionRecord::name).collect();
+    (!names.is_empty()).then(|| format!("faults active at the time: {}", names.join(", ")))
+}
+
+/// Formats a level with its abbreviation, such as `snapshot isolation (si)`.
+pub(super) fn level_name(level: IsolationLevel) -> String {
+    format!("{} ({level})", level.title())
+}
+
+fn finding_for_level(levels: &IsolationReport, level: IsolationLevel) -> RuleFinding {
+    match levels.holds(level) {
+        Some(true) if level.order == OrderConstraint::RealTime && !levels.has_real_time => {
+            let message = format!(
+                "{} could not be decided: some transactions lack an invocation or a completion, \
+                 so their real-time order is unknown",
+                level_name(level)
+            );
+            let free = IsolationLevel { order: OrderConstraint::Free, ..level };
+            RuleFinding::new(RULE, Verdict::Unknown, message)
+                .with_evidence([format!("levels that hold: {}", level_name(free))])
+        }
+        Some(true) => {
+            let stronger: Vec<String> = levels
+                .strongest
+                .iter()
+                .filter(|strongest| **strongest != level)
+                .map(|strongest| level_name(*strongest))
+                .collect();
+            let is_strongest = levels.strongest.contains(&level);
+            let what =
+                if is_strongest { "other levels that hold" } else { "strongest levels that hold" };
+            let more = (!stronger.is_empty()).then(|| format!("{what}: {}", stronger.join(", ")));
+            RuleFinding::new(RULE, Verdict::Valid, format!("{} holds", level_name(level)))
+                .with_evidence(more)
+        }
+        Some(false) => violation_finding(levels, level),
+        None => {
+            let why = levels.open_because.first().map_or(UNKNOWN_VERSION_ORDER, |why| why);
+            let message = format!("{} could not be decided: {why}", level_name(level));
+            RuleFinding::new(RULE, Verdict::Unknown, message)
+                .with_evidence(describe_holding_levels(levels))
+        }
+    }
+}
+
+fn finding_without_level(levels: &IsolationReport) -> RuleFinding {
+    if levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true) {
+        let message = match levels.has_real_time {
+            true => "the store is strictly serializable",
+            false => {
+                "the store is serializable; strict serializability cannot be checked without \
+                 invocation and completion times"
+            }
+        };
+        return RuleFinding::new(RULE, Verdict::Valid, message);
+    }
+    if levels.holds(IsolationLevel::READ_COMMITTED) == Some(false) {
+        return violation_finding(levels, IsolationLevel::READ_COMMITTED);
+    }
+    // Suggesting `--level` does not help if no level could be decided.
+    if let Some(why) = levels.open_because.first()
+        && levels.violations.is_empty()
+        && levels.strongest.is_empty()
+    {
+        return RuleFinding::new(
+            RULE,
+            Verdict::Unknown,
+            format!("no isolation level could be decided: {why}"),
+        );
+    }
+    let message =
+        "the isolation level that the store guarantees is unknown: specify it with `--level`";
+    let violations = levels.violations.iter().flat_map(|violation| {
+        let first = format!("{} is violated: {}", level_name(violation.level), violation.anomaly);
+        [first]
+            .into_iter()
+            .chain(violation_evidence(violation).into_iter().map(|line| format!("  {line}")))
+    });
+    RuleFinding::new(RULE, Verdict::Unknown, message)
+        .with_evidence(describe_holding_levels(levels))
+        .with_evidence(violations)
+}
+
+fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFinding {
+    let Some(violation) = levels.violation_of(level) else {
+        return RuleFinding::violation(
+            RULE,
+            ViolationClass::Safety,
+            format!("{} is violated", level_name(level)),
+        );
+    };
+    let mut message = format!("{} is violated: {}", level_name(level), violation.anomaly);
+    if violation.level != level {
+        message += &format!(", which even {} forbids", level_name(violation.level));
+    }
+    RuleFinding::violation(RULE, ViolationClass::Safety, message)
+        .with_evidence(violation_evidence(violation))
+        .with_evidence(describe_holding_levels(levels))
+}
+
+/// Lists the anomaly's transactions, why they have no valid order, and how often the anomaly
+/// occurs.
+fn violation_evidence(violation: &IsolationViolation) -> Vec<String> {
+    let others = (violation.others > 0)
+        .then(|| format!("the same anomaly occurs in {} more places", violation.others));
+    violation.lines().into_iter().chain(violation.because.iter().cloned()).chain(others).collect()
+}
+
+fn describe_holding_levels(levels: &IsolationReport) -> Option<String> {
+    let strongest: Vec<String> = levels.strongest.iter().map(|level| level_name(*level)).collect();
+    let what = if strongest.is_empty() { "none".to_owned() } else { strongest.join(", ") };
+    Some(format!("levels that hold: {what}"))
+}
+
+fn describe_undecided_levels(levels: &IsolationReport) -> Option<String> {
+    let undecided: Vec<String> = levels.undecided.iter().map(|level| level_name(*level)).collect();
+    let undecided = (!undecided.is_empty()).then(|| undecided.join(", "))?;
+    if !levels.open_because.is_empty() || levels.open_keys.is_empty() {
+        return Some(format!("undecided levels: {undecided}"));
+    }
+    Some(format!(
+        "undecided levels: {undecided}; the order of the writes to {} is unknown; to reveal the \
+         order, make each transaction read a key before writing it",
+        levels.open_keys.join(", ")
+    ))
+}
+
+fn initial_value_finding(before: &AssumedInitialValue) -> RuleFinding {
+    let (key, value) = (&before.key, &before.value);
+    let message = if before.counts {
+        format!(
+            "the counter `{key}` may have started at {value}: the history is invalid with `--init \
+             nil` and valid with `{}`",
+            initial_flag(value)
+        )
+    } else if before.in_list {
+        format!(
+            "{value} was read from the list `{key}` but never appended: the history is valid if \
+             the list initially contained it, and invalid with `--init nil`"
+        )
+    } else {
+        format!(
+            "{value} was read from `{key}` but never written: the history is invalid with `--init \
+             nil` and valid with `{}`",
+            initial_flag(value)
+        )
+    };
+    RuleFinding::new(RULE, Verdict::Unknown, message)
+}

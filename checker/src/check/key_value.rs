@@ -1,0 +1,152 @@
+//! Checks external histories whose operations have conditions, expiry or ranges, and those with
+//! fields that are recognised but not checked.
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::linearizable::{self, CheckOptions, ObjectCheckReport};
+use super::{CheckAssumptions, CheckResult, ClientCheckResult, isolation};
+use crate::finding::RuleFinding;
+use crate::formats::FieldMapping;
+use crate::history::History;
+use crate::history::annotations::{HistoryAnnotations, UncheckedField};
+use crate::history::operation::{KeyId, Operation, Outcome};
+use crate::linearizability::general::check_custom_model;
+use crate::linearizability::{ObjectResult, Options, check_objects};
+use crate::model::{ModelChoice, ObjectStoreModel};
+use crate::transactions::IsolationLevel;
+use crate::verdict::Verdict;
+
+const RULE: &str = "interpretation";
+
+/// Checks linearizability, taking the history's annotations into account. Returns `None` if no
+/// annotation matters, or if the model is not a key-value store.
+pub(super) fn check_annotated(
+    history: &History,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+) -> Option<ClientCheckResult> {
+    let annotations = history.annotations()?;
+    let (model, source) = linearizable::select_model(history, config.model);
+    let level = assumptions.level.or_else(|| isolation::declared_level(history));
+    let has_details = annotations.detail_field.is_some();
+    let is_lowered = annotations.has_conditions || annotations.multi_key_field.is_some();
+    // Plain compare-and-sets and transactions can use the normal isolation checker.
+    if !(model.is_register() || model == ModelChoice::Kv)
+        || !(has_details || is_lowered && level.is_none())
+    {
+        return None;
+    }
+    let only_registers = history.functions.iter().all(|name| !matches!(name, "txn" | "append"));
+    let model = if only_registers { ModelChoice::CasRegister } else { ModelChoice::Kv };
+    let objects = match (has_details, only_registers) {
+        (false, _) => check_objects(history, model, &config.options),
+        (true, true) => check_annotated_keys(history, annotations, &config.options),
+        (true, false) => search_object_store(history, |_| true, &config.options),
+    };
+    let is_searched = objects.iter().any(|object| matches!(object, ObjectResult::Other(_)));
+    let model = if is_searched { ModelChoice::Kv } else { model };
+    let report = ObjectCheckReport::from_objects(history, model, source, objects);
+    let (mut findings, mut witness) = linearizable::model_findings(history, &report);
+    if let Some(level) = level.filter(|level| *level != IsolationLevel::STRICT_SERIALIZABLE)
+        && witness.take().is_some()
+    {
+        let field = history.unportable_field().unwrap_or_default();
+        let message = format!(
+            "the history is not linearizable, and {} cannot be checked for operations with the \
+             field `{field}`",
+            isolation::level_name(level)
+        );
+        let evidence = findings.into_iter().next().into_iter().flat_map(|finding| finding.evidence);
+        findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
+    }
+    Some(ClientCheckResult { report, findings, witness, levels: None })
+}
+
+/// Checks each key as a register, and runs the general search only where annotations matter. A key
+/// that is linearizable without ever expiring needs no search.
+fn check_annotated_keys(
+    history: &History,
+    annotations: &HistoryAnnotations,
+    options: &Options<'_>,
+) -> Vec<ObjectResult> {
+    let (mut excusable, mut searched) = (FxHashSet::default(), FxHashSet::default());
+    for operation in &history.operations {
+        let Some(detail) = annotations.metadata(operation) else { continue };
+        // The register model knows only some of the reasons why an operation can be rejected.
+        if detail.ttl_ns.is_some() || operation.outcome == Outcome::Fail {
+            excusable.insert(operation.key);
+        }
+        if detail.requires_presence || detail.requires_tag.is_some() || detail.tag.is_some() {
+            searched.insert(operation.key);
+        }
+    }
+    let registers = check_objects(history, ModelChoice::CasRegister, options);
+    let not_valid = registers.iter().filter(|register| register.verdict() != Verdict::Valid);
+    searched.extend(not_valid.map(ObjectResult::key).filter(|key| excusable.contains(key)));
+    // The other annotations only forbid more, and the register's counterexample is clearer.
+    for register in registers.iter().filter(|register| register.verdict() == Verdict::Invalid) {
+        if !excusable.contains(&register.key()) {
+            searched.remove(&register.key());
+        }
+    }
+    if searched.is_empty() {
+        return registers;
+    }
+    let results =
+        search_object_store(history, |operation| searched.contains(&operation.key), options);
+    if results.len() < registers.len() {
+        // An unsupported operation without a key merged the objects, so search the whole history.
+        return search_object_store(history, |_| true, options);
+    }
+    let mut results: FxHashMap<Option<KeyId>, ObjectResult> =
+        results.into_iter().map(|result| (result.key(), result)).collect();
+    results.retain(|key, _| searched.contains(key));
+    registers.into_iter().map(|it| results.remove(&it.key()).unwrap_or(it)).collect()
+}
+
+fn search_object_store(
+    history: &History,
+    is_included: impl Fn(&Operation) -> bool,
+    options: &Options<'_>,
+) -> Vec<ObjectResult> {
+    let model = ObjectStoreModel::new(history, is_included);
+    let results = check_custom_model(&ObjectStoreModel::indexed_history(history), &model, options);
+    results.into_iter().map(ObjectResult::Other).collect()
+}
+
+/// Downgrades the verdict to unknown if an unchecked field could change it.
+pub(super) fn downgrade_for_unchecked_fields(
+    history: &History,
+    field_names: &FieldMapping,
+    result: CheckResult,
+) -> CheckResult {
+    let Some(annotations) = history.annotations() else { return result };
+    let matters = |field: &&UncheckedField| match result.verdict {
+        Verdict::Valid => field.may_hide_violation,
+        Verdict::Invalid => field.may_explain_violation,
+        _ => false,
+    };
+    let field = annotations.unchecked.iter().find(matters);
+    let field = field.map(|field| (field.name.as_str(), field.reason.clone()));
+    // A change feed reports a key's expiry as a delete that no client issued.
+    let is_feed_violation = result.verdict == Verdict::Invalid
+        && result.witness.is_none()
+        && history.feeds.event_count() > 0
+        && annotations.has_expiry();
+    let feed_field = history.unportable_field().filter(|_| is_feed_violation);
+    let feed_field = feed_field
+        .map(|name| (name, "change feeds are not checked for keys that expire".to_owned()));
+    let Some((name, reason)) = field.or(feed_field) else { return result };
+    let decisive =
+        result.decisive_finding().map(|it| format!(": {}", it.message)).unwrap_or_default();
+    let evidence = [
+        "to check this field, write your own model and pass it with `--model-program`".to_owned(),
+        format!(
+            "the verdict is {} with `{}`{decisive}",
+            result.verdict,
+            field_names.format_option_with([format!("ignore={name}")])
+        ),
+    ];
+    let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, reason).with_evidence(evidence)];
+    CheckResult { verdict: Verdict::Unknown, findings, witness: None, ..result }
+}

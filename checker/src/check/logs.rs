@@ -1,0 +1,144 @@
+//! Checks the node logs for forbidden messages and for two leaders in one term.
+//!
+//! Only log patterns that the user configured are considered, so a store is held only to what it
+//! reports about itself.
+
+use std::collections::BTreeMap;
+
+use super::crash::never_started;
+use super::timeline::Timeline;
+use crate::escape::printable;
+use crate::finding::{RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::logged::LogMatch;
+use crate::seconds::seconds;
+
+/// Name of the rule that forbids certain log messages.
+pub const RULE: &str = "log";
+const LEADERS_RULE: &str = "leaders";
+
+/// Maximum length of a log line in a message, in characters. The evidence shows more.
+const LINE_CHARS_MAX: usize = 120;
+const EVIDENCE_CHARS_MAX: usize = 1_000;
+
+/// Maximum length of a replication group's name, in characters.
+const GROUP_CHARS_MAX: usize = 40;
+
+const EVIDENCE_LINES_MAX: usize = 10;
+
+/// Returns at most one finding for forbidden messages and one for conflicting leaders.
+pub(super) fn check_logs(history: &History, timeline: &Timeline) -> Vec<RuleFinding> {
+    let forbidden = check_forbidden_messages(history, timeline);
+    let conflicts = find_leader_conflicts(history);
+    let deciding: Vec<&LoggedLeaderConflict> =
+        conflicts.iter().filter(|conflict| conflict.affects_verdict).collect();
+    let conflicts = deciding.first().map(|first| {
+        let evidence = deciding.iter().take(EVIDENCE_LINES_MAX).map(|conflict| conflict.describe());
+        let message = format!("{}, according to their logs", first.describe());
+        RuleFinding::violation(LEADERS_RULE, ViolationClass::Safety, message)
+            .with_evidence(evidence)
+    });
+    forbidden.into_iter().chain(conflicts).collect()
+}
+
+/// Describes the leader conflicts that do not affect the verdict.
+pub(super) fn leader_conflict_note(history: &History) -> Option<String> {
+    let conflicts = find_leader_conflicts(history);
+    let mut advisory = conflicts.iter().filter(|conflict| !conflict.affects_verdict);
+    let first = advisory.next()?;
+    let others = match advisory.count() {
+        0 => String::new(),
+        1 => " (and the same happened in 1 other term)".into(),
+        others => format!(" (and the same happened in {others} other terms)"),
+    };
+    Some(format!(
+        "{}, according to their logs{others}; this does not affect the verdict",
+        first.describe()
+    ))
+}
+
+/// Reports the forbidden messages that nodes logged.
+fn check_forbidden_messages(history: &History, timeline: &Timeline) -> Option<RuleFinding> {
+    let mut logged = Vec::new();
+    for mark in &history.marks {
+        let Some(LogMatch::LoggedNever { node, line, may_end, .. }) = mark.log_match() else {
+            continue;
+        };
+        let at_ns = mark.event.time;
+        let ended = || {
+            timeline.exits.iter().any(|exit| {
+                exit.node == node
+                    && exit.expected
+                    && exit.time_ns >= at_ns
+                    && !became_ready_between(timeline, &node, (at_ns, exit.time_ns))
+            })
+        };
+        // The message is excused if a fault caused the node to exit.
+        let is_explained = may_end && ended();
+        if !is_explained && !never_started(&node, timeline) {
+            logged.push((node, at_ns, line));
+        }
+    }
+    let (node, at_ns, line) = logged.first()?;
+    let line = printable(line.trim(), LINE_CHARS_MAX);
+    let message = format!("node {node} logged a forbidden message at {}: {line}", seconds(*at_ns));
+    let evidence = logged.iter().take(EVIDENCE_LINES_MAX).map(|(node, at_ns, line)| {
+        format!("{node} at {}: {}", seconds(*at_ns), printable(line.trim(), EVIDENCE_CHARS_MAX))
+    });
+    let others = logged.len().saturating_sub(EVIDENCE_LINES_MAX);
+    let others = (others > 0).then(|| format!("{others} more such lines"));
+    let evidence = evidence.chain(others);
+    Some(RuleFinding::violation(RULE, ViolationClass::Safety, message).with_evidence(evidence))
+}
+
+/// Returns whether the node became ready within the interval, which means that it is a new process.
+fn became_ready_between(timeline: &Timeline, node: &str, (from_ns, to_ns): (u64, u64)) -> bool {
+    timeline.readiness.iter().any(|readiness| {
+        readiness.node == node && readiness.ok && (from_ns..to_ns).contains(&readiness.time_ns)
+    })
+}
+
+/// Two nodes that led the same group in the same term.
+struct LoggedLeaderConflict {
+    group: Option<String>,
+    term: u64,
+    nodes: [(String, u64); 2],
+    affects_verdict: bool,
+}
+
+impl LoggedLeaderConflict {
+    fn describe(&self) -> String {
+        let [(one, one_ns), (other, other_ns)] = &self.nodes;
+        let group = self.group.as_ref();
+        let group = group.map(|group| format!(" of group {}", printable(group, GROUP_CHARS_MAX)));
+        format!(
+            "two nodes were leader{} in term {}: {one} at {} and {other} at {}",
+            group.unwrap_or_default(),
+            self.term,
+            seconds(*one_ns),
+            seconds(*other_ns)
+        )
+    }
+}
+
+/// Returns each term with two leaders, once. A node that repeats its claim, after a restart or
+/// because its log was rewritten, is not a conflict.
+fn find_leader_conflicts(history: &History) -> Vec<LoggedLeaderConflict> {
+    let mut first: BTreeMap<(Option<String>, u64), (String, u64, bool)> = BTreeMap::new();
+    let mut found = Vec::new();
+    for mark in &history.marks {
+        let Some(LogMatch::LoggedLeader { node, group, term, decides }) = mark.log_match() else {
+            continue;
+        };
+        let at_ns = mark.event.time;
+        let (before, before_ns, is_reported) =
+            first.entry((group.clone(), term)).or_insert_with(|| (node.clone(), at_ns, false));
+        if *before == node || *is_reported {
+            continue;
+        }
+        *is_reported = true;
+        let nodes = [(before.clone(), *before_ns), (node, at_ns)];
+        found.push(LoggedLeaderConflict { group, term, nodes, affects_verdict: decides });
+    }
+    found
+}

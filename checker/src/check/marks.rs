@@ -1,0 +1,26 @@
+//! Checks that every harness event can be parsed, because an unreadable exit, fault stage or end
+//! event might have decided the verdict.
+
+use crate::finding::RuleFinding;
+use crate::history::History;
+use crate::history::mark::HistoryHeader;
+use crate::verdict::Verdict;
+
+const RULE: &str = "marks";
+
+/// Returns a finding that names the first unreadable event, if there is one.
+pub(super) fn check_events_readable(
+    header: &HistoryHeader,
+    history: &History,
+) -> Option<RuleFinding> {
+    let mut unreadable = history.marks.iter().filter(|mark| mark.is_unreadable(&header.requested));
+    let first = unreadable.next()?;
+    let message = format!(
+        "cannot parse line {} (event `{}` from the {}), so the checker may be missing information \
+         about the run",
+        first.line, first.event.f, first.event.process
+    );
+    let others = unreadable.count();
+    let others = (others > 0).then(|| format!("{others} more such lines"));
+    Some(RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(others))
+}

@@ -1,0 +1,192 @@
+//! Prevents false positives from a guessed model that does not fit the history.
+//!
+//! If reads return values and none resembles anything that was written, the function names are
+//! probably misleading: for example, `write` inserts and `read` lists.
+
+use rustc_hash::FxHashSet;
+
+use super::CheckResult;
+use super::unknown_functions::CUSTOM_MODEL_HINT;
+use crate::escape::printable;
+use crate::finding::RuleFinding;
+use crate::formats::interpret::{Interpretation, InterpretationSet, ValueEquality};
+use crate::history::History;
+use crate::history::operation::{OpFunction, Operation, Outcome};
+use crate::history::value_text::REAL_NULL;
+use crate::history::values::ValueId;
+use crate::model::{ModelChoice, ModelValue};
+use crate::verdict::Verdict;
+
+const RULE: &str = "interpretation";
+
+/// Maximum length of a value in a message, in characters.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// The JSON type of a value. Values of the same shape resemble each other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum JsonShape {
+    Number,
+    Boolean,
+    Text,
+    List,
+    /// An object, identified by the name of its first field.
+    Record(String),
+}
+
+impl JsonShape {
+    fn from_json(json: &str) -> JsonShape {
+        match json.as_bytes().first() {
+            Some(b'"') => JsonShape::Text,
+            Some(b'[') => JsonShape::List,
+            Some(b'{') => {
+                JsonShape::Record(json.split("\":").next().unwrap_or_default().to_owned())
+            }
+            Some(b't' | b'f') => JsonShape::Boolean,
+            _ => JsonShape::Number,
+        }
+    }
+}
+
+/// How well the values read in a history match the shapes of the values written.
+#[derive(Default)]
+struct ModelFit {
+    /// Indices of the reads whose values resemble no write.
+    misfits: Vec<usize>,
+    /// Indices of the reads of an empty list, which some models treat as null and others as a
+    /// value.
+    empty_lists: Vec<usize>,
+    n_fitting: usize,
+    n_empty: usize,
+}
+
+/// Returns the value that an operation wrote and, for an add or enqueue, its result, which may be
+/// the element.
+fn written_values(history: &History, operation: &Operation) -> [Option<ValueId>; 2] {
+    match history.function(operation) {
+        "write" => [Some(operation.argument), None],
+        "add" | "enqueue" => [Some(operation.argument), operation.observed()],
+        "cas" => [history.values.pair(operation.argument).map(|(_, new)| new), None],
+        _ => [None, None],
+    }
+}
+
+impl ModelFit {
+    fn new(history: &History, model: ModelChoice) -> ModelFit {
+        let values = history.operations.iter().flat_map(|it| written_values(history, it)).flatten();
+        let values = values.filter(|value| *value != ValueId::NULL);
+        let shapes: FxHashSet<JsonShape> =
+            values.map(|it| JsonShape::from_json(&history.value(it))).collect();
+        let mut fit = ModelFit::default();
+        for (index, operation) in history.operations.iter().enumerate() {
+            let f = history.function(operation);
+            if operation.outcome != Outcome::Ok || !matches!(f, "read" | "dequeue" | "drain") {
+                continue;
+            }
+            let seen = ModelValue::from_id(history, operation.observed().unwrap_or(ValueId::NULL));
+            let is_list = f == "drain" || (f == "read" && model.noun() == ModelChoice::Set.noun());
+            let mut values = seen.members().filter(|_| is_list).unwrap_or_else(|| vec![seen]);
+            values.retain(|value| {
+                *value != ModelValue::Null && *value != ModelValue::from_json(REAL_NULL)
+            });
+            if !is_list && values.iter().any(|it| it.members().is_some_and(|it| it.is_empty())) {
+                fit.empty_lists.push(index);
+                continue;
+            }
+            let resembles =
+                |value: &ModelValue| shapes.contains(&JsonShape::from_json(&value.to_string()));
+            match values.iter().any(resembles) || shapes.is_empty() {
+                _ if values.is_empty() => fit.n_empty += 1,
+                true => fit.n_fitting += 1,
+                false => fit.misfits.push(index),
+            }
+        }
+        fit
+    }
+
+    /// Returns whether the model is plausible. Empty reads fit every model, so a single misfit
+    /// among them counts as a violation rather than as a wrong guess.
+    fn is_plausible(&self) -> bool {
+        self.n_fitting > 0
+            || self.misfits.is_empty()
+            || (self.misfits.len() == 1 && self.n_empty > 0)
+    }
+}
+
+/// Downgrades a violation of a guessed model to unknown if no interpretation of the file fits that
+/// model. A violation that remains without the misfit reads is kept. `check` checks a modified
+/// history.
+pub(super) fn downgrade_if_model_misfits(
+    interpretations: &InterpretationSet,
+    result: CheckResult,
+    check: impl Fn(&History) -> CheckResult,
+) -> CheckResult {
+    let model = result.examination.model;
+    let is_known = model.is_register()
+        || [ModelChoice::Set, ModelChoice::Queue].iter().any(|known| known.noun() == model.noun());
+    let candidates = || std::iter::once(&interpretations.main).chain(&interpretations.others);
+    let is_unwrapped = |interpretation: &&Interpretation| {
+        interpretation.flags.contains(&ValueEquality::Alike.flag())
+    };
+    // An interpretation that unwraps values counts only if it makes every read fit.
+    let fits = |interpretation: &Interpretation| match ModelFit::new(&interpretation.history, model)
+    {
+        fit if is_unwrapped(&interpretation) => fit.misfits.is_empty(),
+        fit => fit.is_plausible(),
+    };
+    if !is_known || interpretations.has_value_options || candidates().any(fits) {
+        return result;
+    }
+    let history = &candidates()
+        .find(|interpretation| !is_unwrapped(interpretation))
+        .unwrap_or(&interpretations.main)
+        .history;
+    let ModelFit { misfits, empty_lists, .. } = ModelFit::new(history, model);
+    let Some(first) = misfits.first().map(|&index| history.operations[index]) else {
+        return result;
+    };
+    let mut without = history.clone();
+    for &index in misfits.iter().chain(&empty_lists) {
+        without.operations[index] = history.operations[index].with_unknown_outcome();
+    }
+    let rest = check(&without);
+    if rest.verdict == Verdict::Invalid {
+        return rest;
+    }
+    let message = format!(
+        "the history does not look like operations on a {}: no read returns anything resembling a \
+         written value; for example, line {} returns {}",
+        model.noun(),
+        first.complete_line().unwrap_or_default(),
+        printable(
+            &history.display_value(first.observed().unwrap_or(ValueId::NULL)),
+            SHOWN_CHARS_MAX
+        ),
+    );
+    let as_set = reads_list_written_values(history, &misfits).then(|| {
+        format!(
+            "if writes insert elements and reads list them, type `{}`",
+            interpretations.fields.format_option_with(["add=write".to_owned()])
+        )
+    });
+    let named = format!(
+        "if the object really is a {}, pass `--model {}` to see the violation",
+        model.noun(),
+        model.name()
+    );
+    let evidence = as_set.into_iter().chain([CUSTOM_MODEL_HINT.to_owned(), named]);
+    let findings = vec![RuleFinding::new(RULE, Verdict::Unknown, message).with_evidence(evidence)];
+    CheckResult { verdict: Verdict::Unknown, findings, witness: None, notes: rest.notes, ..result }
+}
+
+/// Returns whether these reads return lists that contain only arguments of `write`.
+fn reads_list_written_values(history: &History, reads: &[usize]) -> bool {
+    let writes = history.operations.iter().filter(|operation| operation.f == OpFunction::Write);
+    let written: FxHashSet<ModelValue> =
+        writes.map(|write| ModelValue::from_id(history, write.argument)).collect();
+    reads.iter().all(|&index| {
+        let members = history.operations[index]
+            .observed()
+            .and_then(|it| ModelValue::from_id(history, it).members());
+        members.is_some_and(|members| members.iter().all(|member| written.contains(member)))
+    })
+}

@@ -1,0 +1,180 @@
+//! Checks plain reads and writes at an isolation level, treating each as a single-operation
+//! transaction.
+//!
+//! A linearizable history satisfies every level, because linearizability is local (Herlihy and
+//! Wing 1990) and no level demands more of single operations. So the linearizability check serves
+//! as a fallback when the isolation checker cannot decide.
+
+use rustc_hash::FxHashSet;
+
+use super::isolation::{RULE, UNKNOWN_VERSION_ORDER, level_name, result_from_levels};
+use super::linearizable::{CheckOptions, ObjectCheckReport, select_model};
+use super::timeline::Timeline;
+use super::{CheckAssumptions, ClientCheckResult};
+use crate::finding::RuleFinding;
+use crate::history::History;
+use crate::history::operation::{OpFunction, Operation};
+use crate::model::ModelChoice;
+use crate::transactions::{
+    IsolationLevel, IsolationReport, Options, OrderConstraint, convert_operations,
+};
+use crate::verdict::Verdict;
+
+/// Checks plain operations at `level`. Returns `None` if their own model should check them instead.
+pub(super) fn check_operations_at_level(
+    history: &History,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+    level: IsolationLevel,
+    timeline: &Timeline,
+) -> Option<ClientCheckResult> {
+    let (model, _) = select_model(history, config.model);
+    if !matches!(model, ModelChoice::Register | ModelChoice::CasRegister | ModelChoice::Kv) {
+        let noun = model.noun();
+        let message = format!(
+            "isolation levels apply only to transactions, registers and lists, but this history \
+             is of a {noun}: remove `--level` to check it as a {noun}"
+        );
+        return assumptions.level.is_some().then(|| unknown_result(config, message));
+    }
+    if history.operations.is_empty() {
+        return None;
+    }
+    // For single operations, strict serializability is linearizability, and registers have a
+    // dedicated checker.
+    let is_strict = level == IsolationLevel::STRICT_SERIALIZABLE;
+    let is_register_op = |operation: &Operation| !matches!(operation.f, OpFunction::Other(_));
+    let has_times = !assumptions.lacks_real_time;
+    if is_strict
+        && has_times
+        && history.operations.iter().all(is_register_op)
+        && real_time_implies_session_order(history)
+    {
+        return None;
+    }
+    let why = match check_as_transactions(history, config, assumptions, level, timeline) {
+        Ok(checked) => return Some(checked),
+        Err(_) if is_strict && has_times => return None,
+        Err(why) => why,
+    };
+    let is_implied = has_times || level.order != OrderConstraint::RealTime;
+    let checked = is_implied.then(|| prove_by_linearizability(history, config, level)).flatten();
+    Some(checked.unwrap_or_else(|| {
+        unknown_result(config, format!("{} could not be checked: {why}", level_name(level)))
+    }))
+}
+
+/// Runs the isolation checker with each operation as a transaction.
+///
+/// # Errors
+/// Returns the reason (lower case, no full stop) if the level cannot be decided.
+fn check_as_transactions(
+    history: &History,
+    config: &CheckOptions<'_>,
+    assumptions: CheckAssumptions,
+    level: IsolationLevel,
+    timeline: &Timeline,
+) -> Result<ClientCheckResult, String> {
+    let converted = convert_operations(history, !assumptions.initial_state_unknown)
+        .map_err(|why| why.to_string())?;
+    let options = Options::default().with_stop(config.options.stop);
+    let mut levels =
+        IsolationReport::check(&converted.transactions, &options).map_err(|why| why.to_string())?;
+    levels.promised = Some(level);
+    levels.has_real_time = !assumptions.lacks_real_time;
+    match (levels.holds(level), converted.open) {
+        (Some(true), Some(open)) => return Err(open),
+        (None, _) => {
+            return Err(levels
+                .open_because
+                .first()
+                .map_or(UNKNOWN_VERSION_ORDER, |why| why)
+                .to_owned());
+        }
+        _ => {}
+    }
+    let mut checked = result_from_levels(config, levels, timeline);
+    for finding in &mut checked.findings {
+        if finding.verdict != Verdict::Valid {
+            continue;
+        }
+        // The history cannot be valid if some operation could not be interpreted.
+        match history.doubts.first() {
+            Some(doubt) => {
+                *finding = RuleFinding::new(RULE, Verdict::Unknown, doubt.reason.clone());
+            }
+            None => finding.evidence.extend(unchecked_cas_note(converted.n_silent)),
+        }
+    }
+    Ok(checked)
+}
+
+fn unchecked_cas_note(n_unchecked: usize) -> Option<String> {
+    let which = match n_unchecked {
+        0 => return None,
+        1 => "1 failed compare-and-set was".to_owned(),
+        many => format!("{many} failed compare-and-sets were"),
+    };
+    Some(format!(
+        "{which} not checked at this isolation level, because the value found in the key was not \
+         recorded"
+    ))
+}
+
+/// Builds a result with an unknown verdict and `message` as the reason.
+fn unknown_result(config: &CheckOptions<'_>, message: String) -> ClientCheckResult {
+    ClientCheckResult {
+        report: ObjectCheckReport::for_transactions(config),
+        findings: vec![RuleFinding::new(RULE, Verdict::Unknown, message)],
+        witness: None,
+        levels: None,
+    }
+}
+
+/// Returns a valid result if the history is linearizable, which implies `level`.
+fn prove_by_linearizability(
+    history: &History,
+    config: &CheckOptions<'_>,
+    level: IsolationLevel,
+) -> Option<ClientCheckResult> {
+    if !real_time_implies_session_order(history) {
+        return None;
+    }
+    let report = ObjectCheckReport::from_history(history, config);
+    let is_valid = report.objects.iter().all(|object| object.verdict() == Verdict::Valid);
+    let message = format!("{} holds: the history is linearizable", level_name(level));
+    let findings = vec![RuleFinding::new(RULE, Verdict::Valid, message)];
+    is_valid.then_some(ClientCheckResult { report, findings, witness: None, levels: None })
+}
+
+/// Returns whether clocks are exact and no client invokes an operation at the instant its previous
+/// one completes. Linearizability would treat such operations as concurrent, losing session order.
+fn real_time_implies_session_order(history: &History) -> bool {
+    let ends: FxHashSet<(u64, u64)> = history
+        .operations
+        .iter()
+        .filter_map(|operation| Some((operation.process, operation.returned_ns()?)))
+        .collect();
+    let begins_at_an_end =
+        |operation: &Operation| ends.contains(&(operation.process, operation.invoked_ns));
+    history.clock_error_ns() == 0 && !history.operations.iter().any(begins_at_an_end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn back_to_back_operations_lose_session_order() {
+        let keeps_order = |begin: u64| {
+            let lines = format!(
+                r#"{{"time":1,"type":"invoke","process":0,"f":"write","value":1}}
+{{"time":5,"type":"ok","process":0,"f":"write","value":1}}
+{{"time":{begin},"type":"invoke","process":0,"f":"read"}}
+{{"time":9,"type":"ok","process":0,"f":"read","value":1}}"#
+            );
+            real_time_implies_session_order(&History::read(lines.as_bytes()).expect("a history"))
+        };
+        assert!(keeps_order(6) && !keeps_order(5));
+    }
+}

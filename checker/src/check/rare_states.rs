@@ -1,0 +1,105 @@
+//! Checks that a run reached two rare states: an election after the leader became unavailable, and
+//! a success after a retry.
+//!
+//! Source: evidence-fuzzing §4.3, reading 6, and §6. A client that never succeeded after a timeout
+//! hid three bugs, which "at least one operation succeeded after a retry" would have revealed.
+//!
+//! The election check needs each fault's `resolved.resolved.state` (`down`, `paused`, `cuts`) and,
+//! for an intermittent fault, `resolved.beat.on_ms`, the length of one active period. It takes the
+//! leader from Raft traces, so it does not apply to other systems.
+//!
+//! The retry check needs `"retries": true` in the header and `retried_ok`, the number of operations
+//! that succeeded after more than one attempt, in the
+//! [`RoleGuesser::Counters`](crate::history::mark::HarnessFinding::Counters) of `clients`. Without that
+//! counter it reports nothing.
+
+use serde_json::Value;
+
+use super::idle::{NodeFaultEffect, has_connected_majority, parse_fault_effect};
+use super::timeline::{InjectionRecord, Timeline};
+use super::vacuity::RULE;
+use crate::finding::{RuleFinding, vacuous_finding};
+use crate::history::mark::HistoryHeader;
+use crate::trace::raft::RaftRules;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// Number of election timeouts for which a leader must be unavailable before an election is
+/// expected.
+const ELECTION_TIMEOUTS: u64 = 2;
+
+/// Reports a run in which a fault removed the leader and left a connected majority, yet no leader
+/// was elected.
+pub(super) fn check_election_happened(
+    header: &HistoryHeader,
+    timeline: &Timeline,
+    raft: Option<&RaftRules>,
+) -> Option<RuleFinding> {
+    let raft = raft?;
+    let election_ns = raft.election_ms()?.saturating_mul(NS_PER_MS);
+    let origin_ns = header.clock.origin_ns;
+    let mut leader_faults = timeline.injected().filter_map(|injection| {
+        let (began_ns, ended_ns) = (injection.applied_ns?, injection.heal_asked_ns?);
+        let effect = parse_fault_effect(injection)?;
+        let leader = raft.leader_at(origin_ns.saturating_add(began_ns))?;
+        // For an intermittent fault, only one continuous active period counts.
+        let lasted_ns =
+            ended_ns.saturating_sub(began_ns).min(active_period_ns(injection).unwrap_or(u64::MAX));
+        forces_election(
+            header,
+            &effect,
+            leader,
+            lasted_ns > election_ns.saturating_mul(ELECTION_TIMEOUTS),
+        )
+        .then_some((injection, leader, began_ns))
+    });
+    let (injection, leader, began_ns) = leader_faults.next()?;
+    let was_elected =
+        raft.elections_ns().any(|elected_ns| elected_ns > origin_ns.saturating_add(began_ns));
+    (!was_elected).then(|| no_election_finding(injection, leader))
+}
+
+/// Returns the length of one active period of an intermittent fault.
+pub(super) fn active_period_ns(injection: &InjectionRecord) -> Option<u64> {
+    let on_ms = injection.resolved.as_ref()?.get("beat")?.get("on_ms")?.as_u64()?;
+    Some(on_ms.saturating_mul(NS_PER_MS))
+}
+
+fn no_election_finding(injection: &InjectionRecord, leader: &str) -> RuleFinding {
+    let name = injection.name();
+    let message = format!(
+        "{name} made the leader {leader} unavailable, and no new leader was elected afterwards"
+    );
+    vacuous_finding(RULE, &message, "give the election more time with a longer `--fault-for`")
+}
+
+/// Returns whether a fault kills `leader`, or pauses or isolates it for long, while leaving a
+/// majority that can elect a successor.
+fn forces_election(
+    header: &HistoryHeader,
+    effect: &NodeFaultEffect,
+    leader: &str,
+    is_long: bool,
+) -> bool {
+    let is_listed = |nodes: &[String]| nodes.iter().any(|node| node == leader);
+    let cut_off = |node: &&String| {
+        let is_between = |(from, to): &(String, String)| {
+            (from == leader && to == *node) || (to == leader && from == *node)
+        };
+        effect.cuts.iter().any(is_between)
+    };
+    let n_cut_off = header.nodes.iter().filter(cut_off).count();
+    let is_isolated =
+        2 * (header.nodes.len() - n_cut_off.min(header.nodes.len())) <= header.nodes.len();
+    let is_unavailable =
+        is_listed(&effect.down) || (is_long && (is_listed(&effect.paused) || is_isolated));
+    is_unavailable && has_connected_majority(&header.nodes, std::slice::from_ref(effect))
+}
+
+/// Returns a message if retries were enabled and faults injected, but no retry succeeded.
+pub(super) fn check_retry_succeeded(header: &HistoryHeader, timeline: &Timeline) -> Option<String> {
+    let retries = header.extra.get("retries").and_then(Value::as_bool).unwrap_or(false);
+    let retried_ok = timeline.counters.get("clients")?.get("retried_ok")?;
+    let is_missing = retries && *retried_ok == 0 && timeline.injected().next().is_some();
+    is_missing.then(|| "retries are enabled, but no retried operation succeeded".into())
+}

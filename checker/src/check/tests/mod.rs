@@ -1,0 +1,65 @@
+//! Tests that each check rule passes and fails when it should, and how verdicts combine, on small
+//! purpose-built histories.
+
+mod evidence;
+mod field_names;
+mod fixture;
+mod format_invariance;
+mod guesses;
+mod interpretation;
+mod key_value;
+mod key_value_oracle;
+mod logs;
+mod merge;
+mod mixed;
+mod raft;
+mod reading;
+mod results;
+mod rules;
+mod times;
+mod traces;
+mod unknown_functions;
+mod vacuity;
+mod wrapped;
+
+use super::{AvailableTraces, CheckOptions, CheckResult, check_history, check_interpretations_at};
+use crate::formats::{FieldMapping, ReadOptions, read_interpretations};
+use crate::history::History;
+use crate::trace::NodeTraces;
+use crate::transactions::IsolationLevel;
+use fixture::RunHistoryFixture;
+
+fn check_run(run: &RunHistoryFixture) -> CheckResult {
+    check_history(
+        &History::read(run.to_json_lines().as_bytes()).unwrap(),
+        AvailableTraces::AtHand(&NodeTraces::default()),
+    )
+}
+
+/// Checks an external history file, read with the given `--fields` value.
+fn check_file(file: &[u8], fields: &str) -> Result<CheckResult, String> {
+    check_file_with(file, fields.parse()?, None)
+}
+
+fn check_file_with(
+    file: &[u8],
+    fields: FieldMapping,
+    level: Option<IsolationLevel>,
+) -> Result<CheckResult, String> {
+    let check_options = CheckOptions { model: fields.model(), ..CheckOptions::default() };
+    let options = ReadOptions { fields, ..ReadOptions::default() };
+    let read = read_interpretations(file, &options, None).map_err(|error| error.to_string())?;
+    Ok(check_interpretations_at(
+        &read.interpretations,
+        AvailableTraces::Missing,
+        &check_options,
+        level,
+    ))
+}
+
+/// Returns the valid run with `change` applied to it.
+fn valid_run_with(change: impl FnOnce(&mut RunHistoryFixture)) -> RunHistoryFixture {
+    let mut run = RunHistoryFixture::valid();
+    change(&mut run);
+    run
+}

@@ -1,0 +1,339 @@
+//! Collects the faults and harness observations of a run from the non-client events of its history.
+//!
+//! The rules and the report both use this module, so they always agree on when a fault was active.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::history::History;
+use crate::history::mark::{EndReason, FaultStage, HarnessFinding, InjectionStage};
+
+/// The non-client events of one history, grouped by kind and in history order.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Timeline {
+    /// The fault injections, one for each id in the schedule.
+    pub injections: Vec<InjectionRecord>,
+    /// The waits for a node to become ready.
+    pub readiness: Vec<ReadinessWait>,
+    /// The exits of node processes.
+    pub exits: Vec<NodeExit>,
+    /// The start time, in nanoseconds, and the name of each phase.
+    pub phases: Vec<(u64, String)>,
+    /// The longest delay of the harness's ticker, in milliseconds; 0 if none was recorded.
+    pub worst_stall_ms: u64,
+    /// Counters by node name, with the clients' counters under `clients`. Later values replace
+    /// earlier ones.
+    pub counters: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The first violation that the online checker reported, if any.
+    pub seen_online: Option<OnlineViolationRecord>,
+    /// Observations of how nodes read their wall clocks.
+    pub clock_watches: Vec<ClockReadObservation>,
+    /// How the recording ended; `None` if it is truncated.
+    pub end: Option<RecordingEnd>,
+}
+
+/// The stages of one fault injection, from request to heal. Times are nanoseconds on the history's
+/// clock.
+#[derive(Debug, Clone, PartialEq)]
+pub struct InjectionRecord {
+    /// The injection's number in the schedule.
+    pub id: u64,
+    /// The fault's kind, such as `partition`.
+    pub kind: String,
+    /// When the nemesis started to inject the fault.
+    pub asked_ns: Option<u64>,
+    /// When the injection mechanism reported the fault as active.
+    pub applied_ns: Option<u64>,
+    /// When the nemesis started to heal the fault.
+    pub heal_asked_ns: Option<u64>,
+    /// When the heal was probed.
+    pub healed_ns: Option<u64>,
+    /// Whether every probe confirmed that the fault took effect; `None` if no probe ran.
+    pub bit: Option<bool>,
+    /// Whether a probe confirmed the effect, but a later probe before the heal did not.
+    pub ceased: bool,
+    /// Whether the probe confirmed the heal; `None` if no probe ran.
+    pub healed: Option<bool>,
+    /// The reason why the fault was skipped, if it was.
+    pub skipped: Option<String>,
+    /// The fault as the plan specifies it.
+    pub asked: Option<Value>,
+    /// The fault with roles resolved to nodes, and partition shapes to pairs of nodes.
+    pub resolved: Option<Value>,
+    /// The full result of the first probe of the fault's effect, or of the first that failed.
+    pub bite_probe: Option<Value>,
+    /// The full result of the latest probe, for use as evidence.
+    pub probe: Option<Value>,
+}
+
+impl InjectionRecord {
+    fn new(id: u64, kind: &str) -> InjectionRecord {
+        InjectionRecord {
+            id,
+            kind: kind.to_owned(),
+            asked_ns: None,
+            applied_ns: None,
+            heal_asked_ns: None,
+            healed_ns: None,
+            bit: None,
+            ceased: false,
+            healed: None,
+            skipped: None,
+            asked: None,
+            resolved: None,
+            bite_probe: None,
+            probe: None,
+        }
+    }
+
+    /// Names the injection for messages, such as `fault 4 (partition)`.
+    pub fn name(&self) -> String {
+        format!("fault {} ({})", self.id, self.kind)
+    }
+
+    /// Returns the earliest time at which the fault may have been active, or `None` if it was
+    /// skipped.
+    pub fn began_ns(&self) -> Option<u64> {
+        if self.skipped.is_some() { None } else { self.asked_ns.or(self.applied_ns) }
+    }
+
+    /// Returns whether any recorded stage implies that the fault was applied.
+    pub fn was_applied(&self) -> bool {
+        self.applied_ns.is_some()
+            || self.bit.is_some()
+            || self.heal_asked_ns.is_some()
+            || self.healed_ns.is_some()
+    }
+
+    fn record_stage(&mut self, time_ns: u64, stage: FaultStage) {
+        match stage.stage {
+            InjectionStage::Asked => self.asked_ns = Some(time_ns),
+            InjectionStage::Applied => self.applied_ns = Some(time_ns),
+            InjectionStage::Probed => {
+                let took_effect = probe_ok(stage.probe.as_ref());
+                self.ceased |= self.bit == Some(true) && !took_effect;
+                // Keep the first probe result, unless a later one contradicts its success.
+                if self.bit.is_none_or(|confirmed| confirmed && !took_effect) {
+                    self.bite_probe = stage.probe.clone();
+                }
+                self.bit = Some(took_effect && self.bit != Some(false));
+            }
+            InjectionStage::HealAsked => self.heal_asked_ns = Some(time_ns),
+            InjectionStage::Healed => {
+                self.healed_ns = Some(time_ns);
+                self.healed = stage.probe.as_ref().map(|probe| probe_ok(Some(probe)));
+            }
+            InjectionStage::Skipped => {
+                self.skipped = Some(stage.reason.unwrap_or_else(|| "no reason given".into()))
+            }
+        }
+        if stage.asked.is_some() {
+            self.asked = stage.asked;
+        }
+        if stage.resolved.is_some() {
+            self.resolved = stage.resolved;
+        }
+        if stage.probe.is_some() {
+            self.probe = stage.probe;
+        }
+    }
+}
+
+/// Returns whether a probe reports `"ok": true`. Anything else proves nothing.
+fn probe_ok(probe: Option<&Value>) -> bool {
+    probe.and_then(|probe| probe.get("ok")).and_then(Value::as_bool).unwrap_or(false)
+}
+
+/// One wait for a node to become ready: a [`HarnessFinding::Ready`] with its time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReadinessWait {
+    /// When the wait ended, in nanoseconds.
+    pub time_ns: u64,
+    /// Name of the node.
+    pub node: String,
+    /// The event that the wait followed.
+    pub after: ReadinessTrigger,
+    /// Whether the node became ready.
+    pub ok: bool,
+    /// Duration of the wait, in milliseconds.
+    pub waited_ms: u64,
+    /// The last response to the readiness check, if the node did not become ready.
+    pub reason: Option<String>,
+    /// The last lines of the node's log, if it did not become ready.
+    pub log_tail: Vec<String>,
+}
+
+/// The event after which the harness waited for a node to become ready.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadinessTrigger {
+    /// The start of the cluster.
+    Start,
+    /// The restart of this node, while other faults may be active.
+    Restart,
+    /// The heal of all faults, before the final reads.
+    Recovery,
+}
+
+/// The exit of a node process: a [`HarnessFinding::Exit`] with its time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeExit {
+    /// When the exit was noticed, in nanoseconds.
+    pub time_ns: u64,
+    /// Name of the node.
+    pub node: String,
+    /// Whether an active fault explains the exit.
+    pub expected: bool,
+    /// The exit status, such as `signal 6 (SIGABRT)`.
+    pub status: String,
+    /// The last lines of the node's log.
+    pub log_tail: Vec<String>,
+}
+
+/// A violation that the online checker reported: a [`HarnessFinding::Violation`] with its time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OnlineViolationRecord {
+    /// When the violation was reported, in nanoseconds.
+    pub time_ns: u64,
+    /// The affected key; `None` for operations without a key.
+    pub key: Option<String>,
+    /// Time of the completion or trace event that proved the violation, in nanoseconds.
+    pub completed_ns: u64,
+    /// The violated trace rule; `None` if the violation is in the client operations.
+    pub rule: Option<String>,
+}
+
+/// An observation of how a node reads its wall clock, from a [`HarnessFinding::ClockWatch`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClockReadObservation {
+    /// Name of the node.
+    pub node: String,
+    /// Number of wall-clock reads that bypassed clock faults.
+    pub n_past: u64,
+    /// Total number of system calls observed.
+    pub n_calls: u64,
+    /// Number of processes that clock faults do not affect.
+    pub n_unreached: u64,
+    /// The program that bypassed clock faults.
+    pub program: Option<String>,
+    /// The reason why the node could not be monitored, if so.
+    pub reason: Option<String>,
+}
+
+/// The end of the recording: a [`HarnessFinding::End`] with its time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordingEnd {
+    /// When the recording ended, in nanoseconds.
+    pub time_ns: u64,
+    /// Why the recording ended.
+    pub reason: EndReason,
+    /// Further explanation for the user, such as an error message.
+    pub detail: Option<String>,
+}
+
+/// The `f` of the nemesis event that heals all faults at once.
+const HEAL_ALL: &str = "heal-all";
+
+impl Timeline {
+    /// Builds the timeline from the non-client events of `history`.
+    pub fn from_history(history: &History) -> Timeline {
+        let mut timeline = Timeline::default();
+        let mut index_by_id = BTreeMap::new();
+        for mark in &history.marks {
+            let time_ns = mark.event.time;
+            if let Some(stage) = mark.fault_stage() {
+                let index = *index_by_id.entry(stage.id).or_insert(timeline.injections.len());
+                if index == timeline.injections.len() {
+                    timeline.injections.push(InjectionRecord::new(stage.id, &mark.event.f));
+                }
+                let injection = &mut timeline.injections[index];
+                injection.record_stage(time_ns, stage);
+                if mark.event.f == HEAL_ALL {
+                    // `heal-all` records no separate heal request for each fault.
+                    injection.heal_asked_ns = injection.heal_asked_ns.or(Some(time_ns));
+                }
+            } else if let Some(finding) = mark.finding() {
+                timeline.record_finding(time_ns, finding);
+            }
+        }
+        timeline
+    }
+
+    fn record_finding(&mut self, time_ns: u64, finding: HarnessFinding) {
+        match finding {
+            HarnessFinding::Phase { name } => self.phases.push((time_ns, name)),
+            HarnessFinding::Ready { node, at, ok, after_ms: waited_ms, reason, log_tail } => {
+                let after = match at.as_str() {
+                    "start" => ReadinessTrigger::Start,
+                    "restart" => ReadinessTrigger::Restart,
+                    _ => ReadinessTrigger::Recovery,
+                };
+                self.readiness.push(ReadinessWait {
+                    time_ns,
+                    node,
+                    after,
+                    ok,
+                    waited_ms,
+                    reason,
+                    log_tail,
+                });
+            }
+            HarnessFinding::Exit { node, expected, status, log_tail } => {
+                self.exits.push(NodeExit { time_ns, node, expected, status, log_tail });
+            }
+            HarnessFinding::Stall { worst_ms } => {
+                self.worst_stall_ms = self.worst_stall_ms.max(worst_ms)
+            }
+            HarnessFinding::Counters { node, counters } => {
+                self.counters.entry(node).or_default().extend(counters)
+            }
+            HarnessFinding::Violation { key, completed_ns, rule, .. } => {
+                self.seen_online.get_or_insert(OnlineViolationRecord {
+                    time_ns,
+                    key,
+                    completed_ns,
+                    rule,
+                });
+            }
+            HarnessFinding::ClockWatch {
+                node,
+                n_past,
+                n_calls,
+                n_unreached,
+                program,
+                reason,
+                ..
+            } => self.clock_watches.push(ClockReadObservation {
+                node,
+                n_past,
+                n_calls,
+                n_unreached,
+                program,
+                reason,
+            }),
+            // Informational events that no rule uses.
+            HarnessFinding::NotCheckedOnline { .. } | HarnessFinding::Frozen { .. } => {}
+            HarnessFinding::End { reason, detail } => {
+                self.end = Some(RecordingEnd { time_ns, reason, detail })
+            }
+        }
+    }
+
+    /// Returns the start time of the named phase in nanoseconds, or `None` if it never started.
+    pub fn phase_began_ns(&self, name: &str) -> Option<u64> {
+        self.phases.iter().find(|(_, phase)| phase == name).map(|(time_ns, _)| *time_ns)
+    }
+
+    /// Returns the injections that were not skipped.
+    pub fn injected(&self) -> impl Iterator<Item = &InjectionRecord> {
+        self.injections.iter().filter(|injection| injection.skipped.is_none())
+    }
+}
+
+// Names from earlier releases.
+#[doc(hidden)]
+pub use self::{
+    ClockReadObservation as ClockWatch, InjectionRecord as Injection,
+    OnlineViolationRecord as SeenOnline, ReadinessTrigger as WaitedAfter,
+    ReadinessWait as Readiness, RecordingEnd as End,
+};

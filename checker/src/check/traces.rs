@@ -1,0 +1,179 @@
+//! Applies the trace rules, and reports node traces that are missing, unreadable or truncated.
+//!
+//! Like readiness, the progress rules (K7, T14, T15) apply only after a verified heal, and only if
+//! the harness never stalled. The client side of T15, whether clients got responses after the heal,
+//! is not visible in traces and is checked here against the history.
+
+use std::collections::BTreeSet;
+
+use super::readiness::STALL_MS;
+use super::timeline::{InjectionRecord, Timeline};
+use super::vacuity::is_conclusive;
+use crate::finding::{RuleFinding, ViolationClass};
+use crate::history::History;
+use crate::history::mark::HistoryHeader;
+use crate::seconds::seconds;
+use crate::trace::{FaultFreePeriod, NodeTraces, PropertyKind, TraceConditions, TraceViolation};
+use crate::verdict::Verdict;
+
+const RULE: &str = "traces";
+
+/// Minimum number of consecutive unanswered operations that rules out chance.
+const UNANSWERED_MIN: usize = 50;
+
+/// Time after the heal from which new operations must get a response. It covers a full client
+/// timeout and twenty election timeouts of 150 ms.
+const RECOVERY_GRACE_NS: u64 = 5_000_000_000;
+
+/// Checks the node traces, if the run recorded any.
+pub(super) fn check_traces(
+    history: &History,
+    timeline: &Timeline,
+    traces: &NodeTraces,
+) -> Vec<RuleFinding> {
+    let Some(header) = header_if_traced(history) else { return Vec::new() };
+    let conditions = TraceConditions {
+        origin_ns: header.clock.origin_ns,
+        // Without an end event, nodes may still have been running while their traces were read one
+        // by one.
+        settled: timeline.end.is_some(),
+        calm: final_quiet_period(header, timeline),
+    };
+    let stall_ms = timeline.worst_stall_ms;
+    let violations = traces
+        .check(&conditions)
+        .into_iter()
+        .map(|violation| violation_finding(violation, stall_ms));
+    let no_progress = conditions
+        .calm
+        .as_ref()
+        .and_then(|quiet_period| check_client_progress(history, traces, quiet_period, stall_ms));
+    violations
+        .chain(no_progress)
+        .chain(unusable_traces_finding(header, timeline, traces, &conditions))
+        .collect()
+}
+
+/// Returns the history's header if it says that the nodes wrote traces.
+pub(super) fn header_if_traced(history: &History) -> Option<&HistoryHeader> {
+    history.header.as_ref().filter(|header| header.traces)
+}
+
+fn violation_finding(violation: TraceViolation, stall_ms: u64) -> RuleFinding {
+    let TraceViolation { rule, promise: guarantee, message, evidence, neighbourhood } = violation;
+    let finding = match guarantee {
+        PropertyKind::Safety => RuleFinding::violation(rule, ViolationClass::Safety, message),
+        PropertyKind::Liveness => liveness_finding(rule, message, stall_ms),
+    };
+    RuleFinding { neighbourhood, ..finding.with_evidence(evidence) }
+}
+
+/// Builds a liveness violation, or an unknown verdict if the harness itself stalled.
+fn liveness_finding(rule: &str, message: String, stall_ms: u64) -> RuleFinding {
+    if stall_ms < STALL_MS {
+        return RuleFinding::violation(rule, ViolationClass::Liveness, message);
+    }
+    let message = format!(
+        "{message}; this is inconclusive, because the harness itself stalled for {stall_ms} ms"
+    );
+    RuleFinding::new(rule, Verdict::Unknown, message)
+}
+
+/// Returns the period after the last heal, provided that every heal was verified. In a run without
+/// faults, the period starts once all nodes are ready.
+fn final_quiet_period(header: &HistoryHeader, timeline: &Timeline) -> Option<FaultFreePeriod> {
+    let until_ns = timeline.end.as_ref()?.time_ns;
+    let healed = |injection: &InjectionRecord| {
+        injection.healed_ns.filter(|_| injection.healed == Some(true))
+    };
+    let heals: Option<Vec<u64>> = timeline.injected().map(healed).collect();
+    let started_ns =
+        header.nodes.iter().filter_map(|node| ready_times_ns(timeline, node).min()).max()?;
+    let from_ns = heals?.into_iter().fold(started_ns, u64::max);
+    let is_up = |node: &&String| {
+        let last_exit_ns =
+            timeline.exits.iter().filter(|exit| exit.node == **node).map(|exit| exit.time_ns).max();
+        // A node that exited after it was last ready, or after the heal, was not up throughout.
+        let last_ready_ns = ready_times_ns(timeline, node).max();
+        last_ready_ns.is_some()
+            && last_exit_ns.is_none_or(|exit_ns| exit_ns < from_ns && last_ready_ns > Some(exit_ns))
+    };
+    let live: BTreeSet<String> = header.nodes.iter().filter(is_up).cloned().collect();
+    Some(FaultFreePeriod {
+        from_ns,
+        until_ns,
+        live,
+        spares: header.spares.iter().cloned().collect(),
+    })
+}
+
+/// Returns the times at which `node` was found ready.
+fn ready_times_ns<'a>(timeline: &'a Timeline, node: &'a str) -> impl Iterator<Item = u64> + 'a {
+    let ready = timeline.readiness.iter().filter(move |ready| ready.ok && ready.node == node);
+    ready.map(|ready| ready.time_ns)
+}
+
+/// Checks the client side of T15: operations invoked after the heal and a grace period get
+/// responses. Applies only to systems with Raft traces.
+fn check_client_progress(
+    history: &History,
+    traces: &NodeTraces,
+    quiet_period: &FaultFreePeriod,
+    stall_ms: u64,
+) -> Option<RuleFinding> {
+    traces.raft()?;
+    let header = history.header.as_ref()?;
+    if quiet_period.live.len() <= header.nodes.len() / 2 {
+        return None;
+    }
+    let due_ns = quiet_period.from_ns.saturating_add(RECOVERY_GRACE_NS);
+    let invoked = || history.operations.iter().filter(|operation| operation.invoked_ns >= due_ns);
+    // An operation invoked just before the end may still have been pending.
+    let tried = || {
+        invoked().filter(|tried| {
+            tried.invoked_ns.saturating_add(RECOVERY_GRACE_NS) <= quiet_period.until_ns
+        })
+    };
+    let n_tried = tried().count();
+    if n_tried < UNANSWERED_MIN || invoked().any(is_conclusive) {
+        return None;
+    }
+    let targets: BTreeSet<&str> = tried().filter_map(|tried| history.node(tried)).collect();
+    let targets = match targets.len() {
+        0 => String::new(),
+        _ => format!(" to {}", targets.into_iter().collect::<Vec<_>>().join(", ")),
+    };
+    let message = format!(
+        "none of the {n_tried} operations that clients sent{targets} at least {} after the last \
+         heal succeeded, although {} of {} nodes were up",
+        seconds(RECOVERY_GRACE_NS),
+        quiet_period.live.len(),
+        header.nodes.len()
+    );
+    Some(liveness_finding("trace T15", message, stall_ms))
+}
+
+/// Returns one finding for all missing or damaged traces. A node that never became ready needs no
+/// trace.
+fn unusable_traces_finding(
+    header: &HistoryHeader,
+    timeline: &Timeline,
+    traces: &NodeTraces,
+    conditions: &TraceConditions,
+) -> Option<RuleFinding> {
+    let missing = header.nodes.iter().filter(|node| !traces.has_trace(node)).filter_map(|node| {
+        let ready = timeline.readiness.iter().find(|ready| ready.ok && ready.node == *node)?;
+        Some(format!(
+            "the trace of {node} is missing, although the node was ready at {}",
+            seconds(ready.time_ns)
+        ))
+    });
+    let damaged =
+        traces.errors().map(|(node, error)| format!("cannot read the trace of {node}: {error}"));
+    let incomplete = traces.raft().into_iter().flat_map(|raft| raft.caveats(conditions));
+    let incomplete = incomplete
+        .map(|doubt| format!("the trace of {} is incomplete: {}", doubt.node, doubt.reason));
+    let mut sentences = missing.chain(damaged).chain(incomplete);
+    let first = sentences.next()?;
+    Some(RuleFinding::new(RULE, Verdict::Unknown, first).with_evidence(sentences))
+}

@@ -1,0 +1,108 @@
+//! Decides which operations count as evidence, and checks that a history contains some.
+//!
+//! A recorded run must show much more; see [`evidence`](super::evidence).
+
+use super::outages;
+use crate::finding::{RuleFinding, vacuous_finding};
+use crate::formats::interpret::has_multi_key_operations;
+use crate::history::History;
+use crate::history::micro_operations::contains_read;
+use crate::history::operation::{Operation, Outcome};
+use crate::history::values::ValueId;
+use crate::model::ModelValue;
+
+pub(super) const RULE: &str = "vacuity";
+
+/// Returns a vacuous finding if nothing in the history can be checked. Used for external histories
+/// and interrupted runs.
+pub(super) fn check_any_observation(history: &History) -> Vec<RuleFinding> {
+    if history.feeds.event_count() > 0
+        || history.operations.iter().any(|operation| observes_state(history, operation))
+    {
+        return Vec::new();
+    }
+    vec![vacuous_finding(
+        RULE,
+        "no operation in this history returned a result that can be checked",
+        RECORD_READS_REMEDY,
+    )]
+}
+
+/// Returns whether an operation reveals something about the store's state. An acknowledged write
+/// does not, since any store can return `ok`. A granted lock or a successful compare-and-set does.
+pub(super) fn observes_state(history: &History, operation: &Operation) -> bool {
+    let returned_more = |seen: ValueId| seen != ValueId::NULL && seen != operation.argument;
+    match (operation.outcome, history.function(operation)) {
+        (Outcome::Unknown, _) => false,
+        (Outcome::Fail, _) => operation.observed().is_some(),
+        (Outcome::Ok, "write") => false,
+        // A successful withdrawal shows that the account had the money.
+        (Outcome::Ok, "transfer")
+            if is_withdrawal(&ModelValue::from_id(history, operation.argument)) =>
+        {
+            true
+        }
+        (
+            Outcome::Ok,
+            "release" | "add" | "remove" | "append" | "enqueue" | "inc" | "dec" | "increment"
+            | "decrement" | "transfer",
+        ) => operation.observed().is_some_and(returned_more),
+        (Outcome::Ok, "txn") => {
+            operation.observed().is_some_and(|seen| contains_read(&history.value(seen)))
+        }
+        (Outcome::Ok, _) => true,
+    }
+}
+
+/// Returns whether a transfer's amount, given alone or with its account, is negative.
+fn is_withdrawal(transfer: &ModelValue) -> bool {
+    let amount = transfer.pair().map(|(_, amount)| amount);
+    amount.as_ref().unwrap_or(transfer).integer().is_some_and(|amount| amount < 0)
+}
+
+/// Returns notes on what an external history leaves untested, even if it is valid.
+pub(super) fn coverage_notes(history: &History) -> Vec<String> {
+    if history.is_native() {
+        return Vec::new();
+    }
+    unobserved_keys_note(history).into_iter().chain(outages::outage_notes(history)).collect()
+}
+
+/// Returns a note that counts the keys whose operations never observed their state.
+pub(super) fn unobserved_keys_note(history: &History) -> Option<String> {
+    if history.keys.len() < 2 || has_multi_key_operations(history) {
+        return None;
+    }
+    let (mut used, mut observed) =
+        (vec![false; history.keys.len()], vec![false; history.keys.len()]);
+    for operation in &history.operations {
+        if let Some(key) = operation.key {
+            used[key.index()] = true;
+            observed[key.index()] |= observes_state(history, operation);
+        }
+    }
+    let (n_used, n_unobserved) = (
+        used.iter().filter(|used| **used).count(),
+        used.iter().zip(&observed).filter(|(used, observed)| **used && !**observed).count(),
+    );
+    (n_unobserved > 0 && n_unobserved < n_used).then(|| {
+        format!(
+            "{n_unobserved} of {n_used} keys were never observed: no operation on them returned a result \
+             that can be checked"
+        )
+    })
+}
+
+/// Advice for a history in which nothing was observed.
+pub(super) const RECORD_READS_REMEDY: &str =
+    "the history needs successful reads, including the values they returned";
+
+/// Returns whether an operation succeeded, or failed and reported the value that it found
+/// (`{"kind": "mismatch", "seen": 5}`). A plain rejection proves nothing.
+pub fn is_conclusive(operation: &Operation) -> bool {
+    match operation.outcome {
+        Outcome::Ok => true,
+        Outcome::Fail => operation.observed().is_some(),
+        Outcome::Unknown => false,
+    }
+}

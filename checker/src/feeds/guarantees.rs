@@ -1,0 +1,56 @@
+//! Parses the header field that relaxes the delivery guarantees of a store's change feeds.
+
+use serde_json::Value;
+
+use super::FEEDS;
+use crate::history::mark::HistoryHeader;
+
+const AT_LEAST_ONCE: &str = "at-least-once";
+const COALESCED: &str = "coalesced";
+const PER_KEY: &str = "per-key";
+
+/// All guarantee names that a header may use. The first, `exactly-once`, relaxes nothing.
+pub(crate) const GUARANTEE_NAMES: [&str; 4] = ["exactly-once", AT_LEAST_ONCE, COALESCED, PER_KEY];
+
+/// The ways in which a store's feeds may deviate from exactly-once, totally ordered delivery.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct FeedRelaxations {
+    /// An event may be delivered more than once.
+    pub(super) duplicates: bool,
+    /// Several changes of a key may be merged, so that only the last is delivered.
+    pub(super) coalesced: bool,
+    /// Events are ordered only within each key.
+    pub(super) per_key: bool,
+}
+
+impl FeedRelaxations {
+    pub(super) fn from_header(header: Option<&HistoryHeader>) -> FeedRelaxations {
+        let names = header.map(declared_guarantees).unwrap_or_default();
+        let has = |name: &str| names.iter().any(|declared| declared == name);
+        FeedRelaxations {
+            duplicates: has(AT_LEAST_ONCE),
+            coalesced: has(COALESCED),
+            per_key: has(PER_KEY),
+        }
+    }
+
+    /// Returns the ordering scope of `key`. Events are ordered only within one scope.
+    pub(super) fn scope(self, key: u32) -> u32 {
+        if self.per_key { key } else { 0 }
+    }
+}
+
+/// Returns the guarantee names in the header field [`FEEDS`], a string or a list of strings.
+pub(crate) fn declared_guarantees(header: &HistoryHeader) -> Vec<String> {
+    let split = |value: &Value| match value {
+        Value::Null => Vec::new(),
+        Value::String(text) => {
+            text.split([',', ' ']).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+        }
+        other => vec![other.to_string()],
+    };
+    match header.extra.get(FEEDS) {
+        Some(Value::Array(items)) => items.iter().flat_map(split).collect(),
+        value => value.map(split).unwrap_or_default(),
+    }
+}

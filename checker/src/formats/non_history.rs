@@ -1,0 +1,153 @@
+//! Recognises files that are not histories, and suggests a command to run instead.
+
+use crate::escape::printable;
+
+/// Magic bytes of known file types, each with its description and remedy.
+const SIGNATURES: [(&[u8], &str); 19] = [
+    (
+        b"SQLite format 3\0",
+        "an SQLite database; export its operations to a file with one JSON object per line",
+    ),
+    (b"PK\x03\x04", "a zip archive; extract it with `unzip FILE` and pass the history file inside"),
+    (b"PK\x05\x06", "an empty zip archive"),
+    (b"\x28\xb5\x2f\xfd", "compressed with zstd; type `zstd -dc FILE | squall check -`"),
+    (b"\xfd7zXZ\0", "compressed with xz; type `xz -dc FILE | squall check -`"),
+    (b"BZh", "compressed with bzip2; type `bzip2 -dc FILE | squall check -`"),
+    (b"\x04\x22\x4d\x18", "compressed with lz4; type `lz4 -dc FILE | squall check -`"),
+    (b"7z\xbc\xaf\x27\x1c", "a 7z archive; extract it and pass the history file inside"),
+    (b"\x89PNG", "a PNG image"),
+    (b"\xff\xd8\xff", "a JPEG image"),
+    (b"GIF8", "a GIF image"),
+    (b"%PDF", "a PDF document"),
+    (b"\x7fELF", "an executable"),
+    (
+        b"PAR1",
+        "a Parquet file; export its rows as JSON lines, for example in pandas with \
+         `to_json(orient=\"records\", lines=True)`",
+    ),
+    (b"JEPSEN", "Jepsen's binary test file; pass the `history.edn` in the same directory"),
+    (b"\xff\xfe\0\0", "encoded as UTF-32; type `iconv -f UTF-32 -t UTF-8 FILE | squall check -`"),
+    (b"\0\0\xfe\xff", "encoded as UTF-32; type `iconv -f UTF-32 -t UTF-8 FILE | squall check -`"),
+    (b"{\\rtf", "an RTF document; save it as plain text"),
+    (b"\xd0\xcf\x11\xe0", "a legacy Office document; save it as plain text"),
+];
+
+/// Offset and magic bytes of a tar archive.
+const TAR_MAGIC: (usize, &[u8]) = (257, b"ustar");
+
+/// Maximum length of a file excerpt in an error message, in characters.
+const EXCERPT_CHARS_MAX: usize = 40;
+
+/// Describes the file that starts with `head`, if it is of a known type that is not a history.
+pub(super) fn identify_file_type(head: &[u8]) -> Option<String> {
+    if let Some((_, description)) = SIGNATURES.iter().find(|(prefix, _)| head.starts_with(prefix)) {
+        return Some((*description).to_owned());
+    }
+    if head.get(TAR_MAGIC.0..).is_some_and(|rest| rest.starts_with(TAR_MAGIC.1)) {
+        return Some(
+            "a tar archive; extract it with `tar xf FILE` and pass the history file inside".into(),
+        );
+    }
+    let text = head.trim_ascii_start();
+    let starts_with = |word: &str| {
+        text.get(..word.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    if ["<!doctype html", "<html", "<head", "<body"].into_iter().any(starts_with) {
+        return Some(
+            "an HTML page; download the raw file instead of the web page that displays it".into(),
+        );
+    }
+    if text.starts_with(b"<?xml") || text.starts_with(b"<svg") {
+        return Some("XML, which is not a supported history format".into());
+    }
+    let first = &text[..text.len().min(4 << 10)];
+    let has = |piece: &[u8]| memchr::memmem::find(first, piece).is_some();
+    // A history's header embeds its plan, so a plan marker alone is not enough.
+    let is_history = has(b"\"squall_history\"");
+    if text.starts_with(b"{") && has(b"\"squall_plan\"") && !is_history
+        || starts_with("squall_plan")
+        || has(b"\nsquall_plan =")
+    {
+        return Some("a plan file; to run it, type `squall run --plan FILE`".into());
+    }
+    if starts_with("[topology]") || has(b"\n[topology]") {
+        return Some("a topology file; to use it, type `squall run --topology FILE`".into());
+    }
+    if text.starts_with(b"{\"log\":") && has(b"\"stream\":") {
+        return Some(
+            "a Docker JSON log file; type `docker logs CONTAINER | squall check -`".into(),
+        );
+    }
+    if let Err(error) = std::str::from_utf8(head)
+        && error.error_len().is_some()
+        && !head.contains(&0)
+    {
+        return Some(
+            "not encoded as UTF-8 or UTF-16; if it is Latin-1, type `iconv -f LATIN1 -t UTF-8 \
+             FILE | squall check -`"
+                .into(),
+        );
+    }
+    if text.starts_with(b"{") && has(b"\"squall_proof\"") {
+        return Some(
+            "a proof file; to verify it, type `squall check HISTORY --verify FILE`".into(),
+        );
+    }
+    if text.starts_with(b"{:") && has(b":valid?") && !has(b":process") {
+        return Some(
+            "the results file of a Jepsen test; pass the `history.edn` in the same directory"
+                .into(),
+        );
+    }
+    None
+}
+
+/// Guesses a description for a file whose start no reader recognises.
+pub(super) fn guess_file_type(head: &[u8]) -> Option<String> {
+    let lines: Vec<&[u8]> = head
+        .split(|&byte| byte == b'\n')
+        .map(<[u8]>::trim_ascii)
+        .filter(|line| !line.is_empty())
+        .take(3)
+        .collect();
+    let first = lines.first()?;
+    let excerpt = printable(&String::from_utf8_lossy(first), EXCERPT_CHARS_MAX);
+    if head.contains(&0) {
+        return Some("a binary file in an unknown format".into());
+    }
+    if let Some(form) = memchr::memmem::find(first, b"{:") {
+        let before = printable(String::from_utf8_lossy(&first[..form]).trim(), EXCERPT_CHARS_MAX);
+        return Some(format!(
+            "EDN with the prefix `{before}` before each `{{`; to strip the prefix, type `sed \
+             's/^[^{{]*//' FILE | squall check -`"
+        ));
+    }
+    for (separator, name) in [(b',', "commas"), (b';', "semicolons"), (b'\t', "tabs")] {
+        let columns = |line: &&[u8]| memchr::memchr_iter(separator, line).count();
+        let count = columns(first);
+        if count >= 2 && !first.contains(&b'{') && lines.iter().all(|line| columns(line) == count) {
+            return Some(format!(
+                "a table separated by {name} that starts with `{excerpt}`; convert each row to a \
+                 JSON object, for example in pandas with `to_json(orient=\"records\", lines=True)`"
+            ));
+        }
+    }
+    Some(format!("not JSON, EDN or a Jepsen log, and starts with `{excerpt}`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_history_that_holds_its_plan_is_a_history() {
+        let plan = br#"{"squall_plan":1,"seed":7}"#;
+        assert!(
+            identify_file_type(plan).is_some_and(|description| description.starts_with("a plan"))
+        );
+        assert_eq!(
+            identify_file_type(br#"{"squall_history":1,"plan":{"squall_plan":1,"seed":7}}"#),
+            None
+        );
+    }
+}

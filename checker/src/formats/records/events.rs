@@ -1,0 +1,448 @@
+//! Converts records to events. An event is an invocation, a completion, or a whole operation on one
+//! line.
+
+use rustc_hash::FxHashSet;
+
+use super::clock::{RawTimestamp, suffix_unit_ns};
+use super::failure_hints::FailureHint;
+use super::feed::{PendingFeedLine, is_feed};
+use super::functions::FunctionMap;
+use super::layout::FieldLayout;
+use super::mapping::FieldMapping;
+use super::question::{MappingQuestion, quote_name};
+use super::record::{RawRecord, unquote};
+use super::roles::FieldRole;
+use super::source::error_at_line;
+use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, is_no_error};
+use crate::formats::interpret::PossibleFailures;
+use crate::formats::normalize::is_batch_read;
+use crate::formats::text::ReadDiagnostics;
+use crate::history::error::{HistoryReadError, ReadErrorKind};
+use crate::history::event::EventType;
+use crate::history::extra_fields::ExtraFields;
+use crate::history::names::NameTable;
+use crate::history::pairing::NON_CLIENT_PROCESSES;
+use crate::history::values::{DEPTH_MAX, ValueId, ValueTable};
+use crate::history::vocabulary::{VocabularyTerm, reports_absence};
+
+/// Name index that marks a missing field.
+pub(super) const NONE: u32 = u32::MAX;
+
+/// One interpreted record. Its `u32` fields index the name table of [`EventCollector`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RecordEvent {
+    pub(super) line: u64,
+    pub(super) index: Option<u64>,
+    /// Time of the event; for a whole operation, its invocation time.
+    pub(super) time: Option<RawTimestamp>,
+    /// Completion time, if the record is a whole operation.
+    pub(super) end: Option<RawTimestamp>,
+    pub(super) phase: EventPhase,
+    pub(super) process: u32,
+    pub(super) id: u32,
+    /// The function; [`NONE`] if the record has none.
+    pub(super) f: u32,
+    pub(super) key: u32,
+    pub(super) node: u32,
+    pub(super) error: u32,
+    pub(super) argument: ValueId,
+    pub(super) result: ValueId,
+}
+
+/// Converts the records of a file to events and accumulates them.
+pub(super) struct EventCollector<'a> {
+    pub(super) layout: FieldLayout,
+    pub(super) mapping: &'a FieldMapping,
+    diagnostics: &'a ReadDiagnostics,
+    functions: FunctionMap,
+    /// Whether each line is a whole operation rather than an invocation or a completion.
+    pub(super) has_whole_operations: bool,
+    /// Whether a read without a value returned null, as with an empty table cell.
+    empty_is_null: bool,
+    pub(super) events: Vec<RecordEvent>,
+    pub(super) names: NameTable,
+    pub(super) values: ValueTable,
+    pub(super) extra_fields: ExtraFields,
+    pub(super) feed_lines: Vec<PendingFeedLine>,
+    /// Time fields with a coarser unit than the finest one, and their conversion factors.
+    factors: Vec<(FieldRole, i128)>,
+    skipped: Option<(u64, u64)>,
+    failure_hints: Vec<FailureHint>,
+    /// For each failure hint, the lines that it marks as possibly failed.
+    pub(super) possible_failures: Vec<PossibleFailures>,
+    /// Number of the current line.
+    line: u64,
+}
+
+impl<'a> EventCollector<'a> {
+    pub(super) fn new(
+        layout: FieldLayout,
+        functions: FunctionMap,
+        mapping: &'a FieldMapping,
+        diagnostics: &'a ReadDiagnostics,
+        empty_is_null: bool,
+        failure_hints: Vec<FailureHint>,
+    ) -> EventCollector<'a> {
+        let possible_failures = failure_hints.iter().map(|hint| PossibleFailures {
+            failure_option: mapping.format_option_with([hint.mapping_item()]),
+            ignore_option: mapping.format_option_with([format!("ignore={}", hint.name)]),
+            lines: FxHashSet::default(),
+        });
+        let factor = |role: FieldRole| {
+            let factor = layout.unit_factor(layout.name(role));
+            (factor > 1).then_some((role, factor))
+        };
+        let times = [FieldRole::Time, FieldRole::Begin, FieldRole::End, FieldRole::Duration];
+        EventCollector {
+            factors: times.into_iter().filter_map(factor).collect(),
+            has_whole_operations: !layout.has(FieldRole::Type),
+            layout,
+            mapping,
+            diagnostics,
+            functions,
+            extra_fields: ExtraFields::default(),
+            feed_lines: Vec::new(),
+            empty_is_null,
+            events: Vec::new(),
+            names: NameTable::default(),
+            values: ValueTable::default(),
+            skipped: None,
+            possible_failures: possible_failures.collect(),
+            failure_hints,
+            line: 0,
+        }
+    }
+
+    /// Interprets a record and appends its event, or counts the line as skipped.
+    ///
+    /// # Errors
+    /// Fails if the record's function, type, time or value cannot be interpreted.
+    pub(super) fn add_record(
+        &mut self,
+        record: &RawRecord,
+        line: u64,
+    ) -> Result<(), HistoryReadError> {
+        self.line = line;
+        let record = &*record.flatten_mapped_objects(self.mapping);
+        if is_feed(record, self.mapping) {
+            self.feed_lines.push(PendingFeedLine::new(record, line, &self.layout, self.mapping)?);
+            return Ok(());
+        }
+        self.layout.adopt_new_fields(record, self.mapping);
+        let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
+        let process = text(FieldRole::Process).map(unquote);
+        let f = text(FieldRole::F).map(unquote);
+        // A table row without a function is a title or a totals row.
+        let is_other =
+            self.empty_is_null && self.has_whole_operations && self.layout.has(FieldRole::F);
+        if f.is_none() && (is_other || (process.is_none() && text(FieldRole::Id).is_none())) {
+            let count = self.skipped.map_or(0, |(_, count)| count);
+            self.skipped = Some((self.skipped.map_or(line, |(first, _)| first), count + 1));
+            return Ok(());
+        }
+        // Nemesis events have their own function names, which are not translated.
+        let is_mark = process.as_deref().is_some_and(|name| NON_CLIENT_PROCESSES.contains(&name));
+        let f = match f {
+            // Normalisation drops the operations of an ignored function.
+            Some(f) if is_mark || self.mapping.ignores(&f) => Some(f),
+            Some(f) => Some(self.resolve_function(f, line)?),
+            None => None,
+        };
+        let phase = if is_mark {
+            EventPhase::Completed(EventType::Info)
+        } else {
+            self.classify_phase(record)?
+        };
+        let phase = self.definite_outcome(record, f.as_deref(), phase).unwrap_or(phase);
+        let (time, end) = if self.has_whole_operations {
+            (self.parse_time(record, FieldRole::Begin)?, self.completion_time(record)?)
+        } else {
+            let role =
+                if self.layout.has(FieldRole::Time) { FieldRole::Time } else { FieldRole::End };
+            let own = self.parse_time(record, role)?;
+            (if own.is_none() { self.parse_time(record, FieldRole::Begin)? } else { own }, None)
+        };
+        if phase == EventPhase::Returned {
+            for (hint, about) in self.failure_hints.iter().zip(&mut self.possible_failures) {
+                if hint.indicates_failure(record) {
+                    about.lines.insert(line);
+                }
+            }
+        }
+        let (argument, result) = self.intern_argument_and_result(record, f.as_deref(), phase)?;
+        if !is_mark {
+            self.store_extra_fields(record, f.as_deref());
+        }
+        let text = |role: FieldRole| self.layout.get(record, role).filter(|value| *value != "null");
+        let index = text(FieldRole::Index).and_then(|index| unquote(index).parse().ok());
+        let name = |role: FieldRole| text(role).map(unquote);
+        let (id, key, node) = (name(FieldRole::Id), self.layout.key(record), name(FieldRole::Node));
+        let error = text(FieldRole::Error).map(str::to_owned);
+        let mut intern =
+            |name: Option<String>| name.map_or(NONE, |name| self.names.intern(&name) as u32);
+        let step = RecordEvent {
+            line,
+            index,
+            time,
+            end,
+            phase,
+            process: intern(process),
+            id: intern(id),
+            f: intern(f),
+            key: intern(key),
+            node: intern(node),
+            error: intern(error),
+            argument,
+            result,
+        };
+        self.events.push(step);
+        Ok(())
+    }
+
+    /// Stores the fields that a [`RecordEvent`] does not hold.
+    fn store_extra_fields(&mut self, record: &RawRecord, f: Option<&str>) {
+        for (name, value) in &record.fields {
+            let is_kept = match self.layout.role(name) {
+                _ if self.mapping.is_verbatim() || self.mapping.term(name).is_some() => true,
+                None => true,
+                Some(FieldRole::Expected) => f != Some("cas"),
+                Some(FieldRole::Key) => value.starts_with('['),
+                Some(FieldRole::Outcome) => {
+                    value == "null" || self.is_definite_response(&unquote(value))
+                }
+                Some(_) => false,
+            };
+            if is_kept {
+                self.extra_fields.push(self.line, name, value);
+            }
+        }
+    }
+
+    /// Returns whether a status or error reports an absent key or a failed condition.
+    fn is_definite_response(&self, word: &str) -> bool {
+        self.mapping.term(word).or_else(|| VocabularyTerm::from_response(word)).is_some()
+    }
+
+    /// For a model program, turns an absent key or a failed condition into a definite outcome. The
+    /// program could not reject an indeterminate operation, since the search may omit it.
+    fn definite_outcome(
+        &self,
+        record: &RawRecord,
+        f: Option<&str>,
+        phase: EventPhase,
+    ) -> Option<EventPhase> {
+        if !self.mapping.is_verbatim() || phase != EventPhase::Completed(EventType::Info) {
+            return None;
+        }
+        let word = |role: FieldRole| self.layout.get(record, role).map(unquote);
+        let is_info = |word: &String| {
+            self.mapping.phase(word).or_else(|| EventPhase::from_synonym(word)) == Some(phase)
+                && !self.is_definite_response(word)
+        };
+        let answers =
+            [FieldRole::Type, FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(word);
+        let mut answers = answers.filter(|word| self.mapping.phase(word).is_none());
+        let term = answers
+            .find_map(|it| self.mapping.term(&it).or_else(|| VocabularyTerm::from_response(&it)))?;
+        let is_read =
+            term == VocabularyTerm::Absent && f.is_some_and(|f| RESULT_FUNCTIONS.contains(&f));
+        let kind = if is_read { EventType::Ok } else { EventType::Fail };
+        // An explicit `info` type in the file takes precedence over the response.
+        word(FieldRole::Type).filter(is_info).is_none().then_some(EventPhase::Completed(kind))
+    }
+
+    /// Adds a note about lines that were skipped because they are not operations.
+    pub(super) fn report_skipped_lines(&mut self) {
+        let Some((first, count)) = self.skipped else { return };
+        self.diagnostics.update_ambiguities(|ambiguities| ambiguities.skipped_line = Some(first));
+        self.diagnostics.add_note(match count {
+            1 => format!("line {first} is not an operation and was ignored"),
+            _ => {
+                format!(
+                    "{count} lines are not operations and were ignored; the first is line {first}"
+                )
+            }
+        });
+    }
+
+    fn resolve_function(&mut self, name: String, line: u64) -> Result<String, HistoryReadError> {
+        if let Some(known) = self.functions.get(&name) {
+            return Ok(known.to_owned());
+        }
+        let more = FunctionMap::resolve(std::iter::once(name.clone()), self.mapping, |_| false)
+            .map_err(|question| question.into_error(Some(line), self.mapping))?;
+        self.functions.extend(more);
+        Ok(self.functions.get(&name).map_or(name, str::to_owned))
+    }
+
+    /// Determines a record's phase and outcome from its type, outcome and error fields.
+    fn classify_phase(&self, record: &RawRecord) -> Result<EventPhase, HistoryReadError> {
+        let phase_from = |role: FieldRole| -> Result<Option<EventPhase>, HistoryReadError> {
+            let Some(value) = self.layout.get(record, role).filter(|value| *value != "null") else {
+                return Ok(None);
+            };
+            let word = unquote(value);
+            let mapped = self.mapping.phase(&word);
+            if mapped.is_none()
+                && let Some(phase) = EventPhase::from_option_name(&word)
+            {
+                return Ok(Some(phase));
+            }
+            if mapped.is_none() && is_ambiguous_status(&word) {
+                self.diagnostics.update_ambiguities(|ambiguities| {
+                    ambiguities.ambiguous_status = Some(word.clone())
+                });
+                self.diagnostics.add_note(format!(
+                    "`{word}` in {} was treated as an unknown outcome; if it means that the \
+                     operation definitely failed, type `{}`",
+                    quote_name(self.layout.name(role)),
+                    self.mapping.format_option_with([format!("fail={word}")])
+                ));
+            }
+            mapped.or_else(|| EventPhase::from_synonym(&word)).map(Some).ok_or_else(|| {
+                let what = format!(
+                    "{} is {}, which could mean either an invocation or a completion",
+                    quote_name(self.layout.name(role)),
+                    quote_name(&word)
+                );
+                let answer = |event_type: &str, purpose: &str| {
+                    (purpose.to_owned(), vec![format!("{event_type}={word}")])
+                };
+                let answers = vec![
+                    answer("invoke", "an invocation"),
+                    answer("ok", "a successful completion"),
+                    answer("info", "an unknown outcome"),
+                ];
+                MappingQuestion { problem: what, answers }.into_error(Some(self.line), self.mapping)
+            })
+        };
+        let phase = phase_from(FieldRole::Type)?;
+        if matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
+            return Ok(phase.unwrap_or(EventPhase::Invoked));
+        }
+        let error = || {
+            let error = self.layout.get(record, FieldRole::Error).map(unquote);
+            error.filter(|error| !is_no_error(error))
+        };
+        Ok(match (phase_from(FieldRole::Outcome)?, error()) {
+            (Some(outcome @ EventPhase::Completed(_)), _) => outcome,
+            (_, Some(error)) => match self.mapping.phase(&error) {
+                Some(outcome @ EventPhase::Completed(_)) => outcome,
+                _ => EventPhase::Completed(EventType::Info),
+            },
+            _ => EventPhase::Returned,
+        })
+    }
+
+    fn parse_time(
+        &self,
+        record: &RawRecord,
+        role: FieldRole,
+    ) -> Result<Option<RawTimestamp>, HistoryReadError> {
+        let Some(value) = self.layout.get(record, role) else { return Ok(None) };
+        match RawTimestamp::parse(value) {
+            Some(RawTimestamp::Never) => Ok(None),
+            Some(time) => {
+                let factor = self.factors.iter().find(|(of, _)| *of == role);
+                Ok(Some(factor.map_or(time, |(_, factor)| time.scaled_by(*factor))))
+            }
+            None => Err(error_at_line(
+                self.line,
+                ReadErrorKind::Row(format!(
+                    "{} is {}, which is not a timestamp; use a number, or a date like \
+                     `2026-01-31T12:00:00.5Z`",
+                    quote_name(self.layout.name(role)),
+                    quote_name(value)
+                )),
+            )),
+        }
+    }
+
+    /// Returns the completion time of a whole operation, or `Never` if it is missing or negative
+    /// (some recorders write -1).
+    fn completion_time(
+        &self,
+        record: &RawRecord,
+    ) -> Result<Option<RawTimestamp>, HistoryReadError> {
+        let role = if self.layout.has(FieldRole::End) { FieldRole::End } else { FieldRole::Time };
+        if !self.layout.has(role) {
+            return self
+                .layout
+                .has(FieldRole::Duration)
+                .then(|| self.end_from_duration(record))
+                .transpose();
+        }
+        let begin = self.parse_time(record, FieldRole::Begin)?;
+        let is_below = |time: RawTimestamp| match (time, begin) {
+            (RawTimestamp::Number(time), Some(RawTimestamp::Number(begin))) => {
+                time < 0 && begin >= 0
+            }
+            _ => false,
+        };
+        let end = self.parse_time(record, role)?;
+        Ok(Some(end.filter(|end| !is_below(*end)).unwrap_or(RawTimestamp::Never)))
+    }
+
+    fn end_from_duration(&self, record: &RawRecord) -> Result<RawTimestamp, HistoryReadError> {
+        let begin = self.parse_time(record, FieldRole::Begin)?.unwrap_or(RawTimestamp::Never);
+        let span = self.parse_time(record, FieldRole::Duration)?.unwrap_or(RawTimestamp::Never);
+        begin.add_duration(span, suffix_unit_ns(self.layout.finest_time_field())).ok_or_else(|| {
+            let what = "the unit of the start time or of the duration is unknown; add the unit to the \
+                 field name, as in `took_ms`";
+            error_at_line(self.line, ReadErrorKind::Row(what.into()))
+        })
+    }
+
+    /// Interns and returns the argument and the result of a record.
+    fn intern_argument_and_result(
+        &mut self,
+        record: &RawRecord,
+        f: Option<&str>,
+        phase: EventPhase,
+    ) -> Result<(ValueId, ValueId), HistoryReadError> {
+        let get = |role: FieldRole| self.layout.get(record, role);
+        let too_deep =
+            |_| error_at_line(self.line, ReadErrorKind::ValueTooDeep { limit: DEPTH_MAX });
+        let (value, result) = (get(FieldRole::Value), get(FieldRole::Result));
+        let is_write = matches!(f, Some("write" | "put"));
+        let argument = get(FieldRole::Argument)
+            .or(get(FieldRole::New).filter(|_| is_write && value.is_none()));
+        let pair = get(FieldRole::Expected).zip(get(FieldRole::New).or(argument).or(value));
+        let pair = pair.filter(|_| f == Some("cas")).map(|(old, new)| format!("[{old},{new}]"));
+        let returns_value = f.is_some_and(|f| RESULT_FUNCTIONS.contains(&f) || is_batch_read(f));
+        let is_txn = f == Some("txn") || f.is_none();
+        let (invoked, returned) = match phase {
+            EventPhase::Invoked => (pair.as_deref().or(argument).or(value), None),
+            // A write's result field is not the written value; `false` there means that it was
+            // refused.
+            _ if f == Some("write") => {
+                (argument.or(value), if self.has_whole_operations { result } else { value })
+            }
+            _ if pair.is_some() => (pair.as_deref(), result),
+            _ if self.has_whole_operations && !returns_value => (argument.or(value), result),
+            _ if is_txn => (argument.or(value), result.or(value)),
+            _ if returns_value && result.is_none() => (argument, value),
+            _ => (argument.or(value), result.or(value)),
+        };
+        let is_absent = || {
+            let mut answers = [FieldRole::Outcome, FieldRole::Error].into_iter().filter_map(get);
+            answers.any(|answer| self.is_definite_response(&unquote(answer)))
+                || record.fields.iter().any(|(name, value)| {
+                    reports_absence(name, value)
+                        || self.mapping.term(name) == Some(VocabularyTerm::Found)
+                })
+        };
+        // A user-supplied model finds the values among the extra fields, so none is required here.
+        let is_verbatim = self.mapping.is_verbatim();
+        let returned = returned.or_else(|| {
+            let needs_none = is_verbatim || self.empty_is_null || is_absent();
+            (returns_value && phase != EventPhase::Invoked && needs_none).then_some("null")
+        });
+        let invoked = invoked.or(is_verbatim.then_some("null"));
+        let mut intern = |json: Option<&str>| match json {
+            Some(json) => self.values.intern(json).map_err(too_deep),
+            None => Ok(ValueId::NONE),
+        };
+        Ok((intern(invoked)?, intern(returned)?))
+    }
+}

@@ -1,0 +1,107 @@
+//! Collects the notes, ambiguities and errors that arise while a file is read.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::formats::interpret::{PossibleFailures, PossibleKeyField};
+use crate::history::error::HistoryReadError;
+use crate::history::time_mapping::TimeMapping;
+use crate::history::{History, TruncatedLine};
+
+/// A handle to the diagnostics of one file, shared by its stream adapters and its reader. The
+/// contents are complete once the reader has finished.
+#[derive(Debug, Clone, Default)]
+pub(in crate::formats) struct ReadDiagnostics(Arc<Mutex<DiagnosticsState>>);
+
+/// Missing or ambiguous information in a file from another tool.
+#[derive(Debug, Default)]
+pub(in crate::formats) struct FileAmbiguities {
+    /// Whether some operations have no invocation time.
+    pub(in crate::formats) lacks_invocations: bool,
+    /// Whether no operation has a completion time.
+    pub(in crate::formats) lacks_completions: bool,
+    /// Name of the field that holds the timestamps.
+    pub(in crate::formats) time_field: Option<String>,
+    /// An unrecognised field that may be the key or part of it.
+    pub(in crate::formats) possible_key: Option<PossibleKeyField>,
+    /// Whether the timestamps are plain numbers of unknown unit.
+    pub(in crate::formats) lacks_unit: bool,
+    /// Whether the file has no process field.
+    pub(in crate::formats) lacks_processes: bool,
+    /// A status that could mean either a definite failure or an unknown outcome.
+    pub(in crate::formats) ambiguous_status: Option<String>,
+    /// The first line that was skipped because it is not an operation.
+    pub(in crate::formats) skipped_line: Option<u64>,
+    /// Whether the reader has translated the names of the functions.
+    pub(in crate::formats) has_translated_functions: bool,
+    /// Operations that an unrecognised field marks as possibly failed.
+    pub(in crate::formats) possible_failures: Vec<PossibleFailures>,
+}
+
+#[derive(Debug, Default)]
+struct DiagnosticsState {
+    notes: Vec<String>,
+    cut_line: Option<TruncatedLine>,
+    fatal_error: Option<HistoryReadError>,
+    /// Whether the times are synthetic, with one microsecond between consecutive events.
+    is_untimed: bool,
+    ambiguities: FileAmbiguities,
+}
+
+impl ReadDiagnostics {
+    /// Adds a note for the user, unless an identical one exists.
+    pub(in crate::formats) fn add_note(&self, note: impl Into<String>) {
+        let note = note.into();
+        let mut state = self.lock_state();
+        if !state.notes.contains(&note) {
+            state.notes.push(note);
+        }
+    }
+
+    /// Records that the last line is truncated and was dropped.
+    pub(in crate::formats) fn set_truncated_line(&self, line: TruncatedLine) {
+        self.lock_state().cut_line = Some(line);
+    }
+
+    /// Records that the file has no timestamps.
+    pub(in crate::formats) fn mark_untimed(&self) {
+        self.lock_state().is_untimed = true;
+    }
+
+    pub(in crate::formats) fn update_ambiguities(&self, change: impl FnOnce(&mut FileAmbiguities)) {
+        change(&mut self.lock_state().ambiguities);
+    }
+
+    /// Removes and returns the recorded ambiguities, for use in interpreting the history.
+    pub(in crate::formats) fn take_ambiguities(&self) -> FileAmbiguities {
+        std::mem::take(&mut self.lock_state().ambiguities)
+    }
+
+    /// Rejects the file with this error, whatever its reader returns. The first such error wins.
+    pub(in crate::formats) fn reject(&self, error: HistoryReadError) {
+        self.lock_state().fatal_error.get_or_insert(error);
+    }
+
+    /// Combines the reader's result with the diagnostics, and returns the history and its notes.
+    pub(in crate::formats) fn finish(
+        &self,
+        read: Result<History, HistoryReadError>,
+    ) -> Result<(History, Vec<String>), HistoryReadError> {
+        let state = std::mem::take(&mut *self.lock_state());
+        if let Some(refusal) = state.fatal_error {
+            return Err(refusal);
+        }
+        let mut history = read?;
+        if state.is_untimed {
+            history.moments = TimeMapping::Counted;
+        }
+        if let Some(cut) = state.cut_line {
+            history.lines = history.lines.max(cut.line);
+            history.cut_line = Some(cut);
+        }
+        Ok((history, state.notes))
+    }
+
+    fn lock_state(&self) -> MutexGuard<'_, DiagnosticsState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,131 @@
+//! Describes an invariant violation: the few operations that prove it, and the text of the report.
+
+use crate::escape::printable;
+use crate::history::History;
+use crate::history::operation::Operation;
+use crate::seconds::digits_to_distinguish;
+
+/// Maximum length of a value in an explanation, in characters.
+const VALUE_CHARS_MAX: usize = 40;
+
+/// A violation of a model's invariant by one object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct InvariantViolation {
+    /// Short phrase that follows the object's name, such as `lost an element`.
+    pub(crate) summary: &'static str,
+    /// Why the violation is certain: lower case, no full stop, untrusted text escaped.
+    pub(crate) explanation: String,
+    /// Assumptions and hints that accompany the explanation, one per line.
+    pub(crate) notes: Vec<String>,
+    /// The operations that suffice to prove the violation.
+    pub(crate) witnesses: Vec<WitnessOperation>,
+    /// Index of the operation that diagrams highlight, and a short label for it.
+    pub(crate) failing_operation: (usize, String),
+}
+
+/// An operation that is part of the proof of a violation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WitnessOperation {
+    /// Index into [`History::operations`].
+    pub(crate) index: usize,
+    /// The relevant part of the operation's result as JSON text, or `None` to show all of it.
+    pub(crate) result_excerpt: Option<String>,
+    /// Indices of further counter additions that are shown with this one as a single sum.
+    pub(crate) summed_indices: Vec<usize>,
+}
+
+impl WitnessOperation {
+    /// Creates a witness that shows the operation's full result.
+    pub(super) fn new(index: usize) -> WitnessOperation {
+        WitnessOperation { index, result_excerpt: None, summed_indices: Vec::new() }
+    }
+
+    /// Creates a witness for a list read that shows only `items`.
+    pub(super) fn with_items(index: usize, items: &[String]) -> WitnessOperation {
+        WitnessOperation {
+            result_excerpt: Some(format!("[{}]", items.join(","))),
+            ..WitnessOperation::new(index)
+        }
+    }
+
+    /// Merges counter additions into one witness. Returns `None` if `indices` is empty.
+    pub(super) fn from_additions(mut indices: Vec<usize>) -> Option<WitnessOperation> {
+        let last = indices.pop()?;
+        Some(WitnessOperation { summed_indices: indices, ..WitnessOperation::new(last) })
+    }
+}
+
+impl InvariantViolation {
+    /// Returns the time at which the violation became certain: when its last witness completed.
+    pub(crate) fn certain_at_ns(&self, history: &History) -> u64 {
+        let completed_ns = |witness: &WitnessOperation| {
+            let operation = &history.operations[witness.index];
+            operation.returned_ns().unwrap_or(operation.invoked_ns)
+        };
+        self.witnesses.iter().map(completed_ns).max().unwrap_or_default()
+    }
+}
+
+/// Formats the processes and times of operations for a violation's explanation.
+pub(super) struct OperationPhrases<'a> {
+    history: &'a History,
+    digits: usize,
+}
+
+impl<'a> OperationPhrases<'a> {
+    /// Chooses enough decimal digits to distinguish the times of the operations at `indices`.
+    pub(super) fn new(history: &'a History, indices: &[usize]) -> OperationPhrases<'a> {
+        let operations = indices.iter().map(|&index| &history.operations[index]);
+        let times_ns: Vec<u64> = operations
+            .flat_map(|operation| [Some(operation.invoked_ns), operation.returned_ns()])
+            .flatten()
+            .collect();
+        OperationPhrases { history, digits: digits_to_distinguish(&times_ns) }
+    }
+
+    /// Names the operation's process, such as `process 3`.
+    pub(super) fn process(&self, index: usize) -> String {
+        format!("process {}", self.history.process_name(self.operation(index).process))
+    }
+
+    /// Formats the operation's invocation time, such as `1.203 s`.
+    pub(super) fn invoked_at(&self, index: usize) -> String {
+        self.history.format_time(self.operation(index).invoked_ns, self.digits)
+    }
+
+    /// Formats the operation's completion time, such as `1.207 s`.
+    pub(super) fn completed_at(&self, index: usize) -> String {
+        let returned_ns = self.operation(index).returned_ns();
+        returned_ns.map_or_else(
+            || "an unknown time".to_owned(),
+            |time_ns| self.history.format_time(time_ns, self.digits),
+        )
+    }
+
+    /// Describes a read, such as `the read by process 3 (1.203 s to 1.207 s)`.
+    pub(super) fn describe_read(&self, index: usize) -> String {
+        format!(
+            "the read by {} ({} to {})",
+            self.process(index),
+            self.invoked_at(index),
+            self.completed_at(index)
+        )
+    }
+
+    fn operation(&self, index: usize) -> &'a Operation {
+        &self.history.operations[index]
+    }
+}
+
+/// Escapes and truncates a value for use in an explanation.
+pub(super) fn display_value(value: &impl ToString) -> String {
+    printable(&value.to_string(), VALUE_CHARS_MAX)
+}
+
+/// Formats a count with its noun, such as `1 element` or `3 elements`.
+pub(super) fn pluralise(count: usize, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ => format!("{count} {noun}s"),
+    }
+}

@@ -1,0 +1,121 @@
+//! The context that all quorum rules share, and the formatting of events as evidence lines.
+
+use super::NodeTraces;
+use super::event::{
+    QuorumCompletion, QuorumEventKind, QuorumFunction, QuorumOutcome, QuorumTraceEvent,
+    QuorumTraceSettings,
+};
+use super::holdings::DurableVersions;
+use super::read::NodeTrace;
+
+/// The input of a quorum rule: all node traces and the versions that each replica held.
+pub(super) struct QuorumTraceContext<'a> {
+    traces: &'a NodeTraces,
+    pub(super) holdings: DurableVersions<'a>,
+    /// The monotonic clock reading at time 0 of the history.
+    origin_ns: u64,
+}
+
+/// An event together with the node trace that contains it.
+#[derive(Clone, Copy)]
+pub(super) struct QuorumEventRef<'a> {
+    pub(super) trace: &'a NodeTrace,
+    pub(super) event: &'a QuorumTraceEvent,
+}
+
+impl<'a> QuorumEventRef<'a> {
+    /// Returns the startup settings of the incarnation that emitted the event.
+    pub(super) fn settings(self) -> &'a QuorumTraceSettings {
+        &self.trace.incarnation_of(self.event).settings
+    }
+}
+
+impl<'a> QuorumTraceContext<'a> {
+    pub(super) fn new(
+        traces: &'a NodeTraces,
+        origin_ns: u64,
+        settled: bool,
+    ) -> QuorumTraceContext<'a> {
+        QuorumTraceContext {
+            traces,
+            holdings: DurableVersions::from_traces(traces, settled),
+            origin_ns,
+        }
+    }
+
+    /// Returns the trace of each node.
+    pub(super) fn traces(&self) -> impl Iterator<Item = &'a NodeTrace> + use<'a> {
+        self.traces.nodes.values()
+    }
+
+    /// Returns all events, grouped by node.
+    pub(super) fn events(&self) -> impl Iterator<Item = QuorumEventRef<'a>> + use<'a> {
+        self.traces()
+            .flat_map(|trace| trace.events.iter().map(move |event| QuorumEventRef { trace, event }))
+    }
+
+    /// Formats an event as a line of evidence: `n2, line 812, at 12.402 s: put of …`.
+    pub(super) fn format_evidence(&self, event_ref: QuorumEventRef<'_>) -> String {
+        let QuorumTraceEvent { line, mono_ns, .. } = *event_ref.event;
+        super::evidence_line(
+            &event_ref.trace.node,
+            line,
+            mono_ns,
+            self.origin_ns,
+            &describe_event(event_ref),
+        )
+    }
+}
+
+fn describe_event(event_ref: QuorumEventRef<'_>) -> String {
+    match &event_ref.event.kind {
+        QuorumEventKind::Start => {
+            format!(
+                "start of incarnation {}",
+                event_ref.trace.incarnation_of(event_ref.event).incarnation
+            )
+        }
+        QuorumEventKind::Assign { key, version, value, .. } => {
+            format!("value `{value}` is assigned version {version} of key `{key}`")
+        }
+        QuorumEventKind::Put { key, version, value, replayed, .. } => {
+            let found = if *replayed { "recovered from the log" } else { "durable" };
+            format!("key `{key}` version {version}, value `{value}`, {found}")
+        }
+        QuorumEventKind::Reap { key, version, .. } => {
+            format!("the tombstone of key `{key}`, version {version}, is garbage-collected")
+        }
+        QuorumEventKind::Get { key, replies, .. } => {
+            let replies: Vec<String> = replies
+                .iter()
+                .map(|reply| match &reply.version {
+                    Some(version) => format!("{} has {version}", reply.node),
+                    None => format!("{} has nothing", reply.node),
+                })
+                .collect();
+            format!("get of key `{key}`: {}", replies.join(", "))
+        }
+        QuorumEventKind::WriteBack { needed: true, .. } => "a write-back is needed".into(),
+        QuorumEventKind::WriteBack { needed: false, .. } => "no write-back is needed".into(),
+        QuorumEventKind::Done(done) => describe_completion(done),
+    }
+}
+
+fn describe_completion(done: &QuorumCompletion) -> String {
+    let f = match done.f {
+        QuorumFunction::Put => "put",
+        QuorumFunction::Get => "get",
+    };
+    let outcome = match done.outcome {
+        QuorumOutcome::Ok => "ok",
+        QuorumOutcome::Failed => "failed",
+        QuorumOutcome::Unknown => "unknown",
+    };
+    let version = done
+        .version
+        .as_ref()
+        .map_or_else(|| "no version".into(), |version| format!("version {version}"));
+    let acks: Vec<&str> = done.acks.iter().map(AsRef::as_ref).collect();
+    let acks = if acks.is_empty() { "no replica".into() } else { acks.join(", ") };
+    format!("{f} of key `{}` completes as {outcome}, {version}, acknowledged by {acks}", done.key)
+}

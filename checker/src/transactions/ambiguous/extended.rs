@@ -1,0 +1,415 @@
+//! Represents the micro-operations of transactions in full generality.
+//!
+//! The rest of the checker handles only reads, writes and appends of unique values. This
+//! representation adds deletes, increments, repeated values and unsupported operations.
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use crate::transactions::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
+use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
+
+/// The contents of a key.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub(in crate::transactions) enum TxnKeyState {
+    /// The state before any write; for a list, the empty list.
+    #[default]
+    Empty,
+    Value(TxnValue),
+    /// The value of a counter.
+    Number(i64),
+    List(Box<[TxnValue]>),
+}
+
+impl TxnKeyState {
+    /// Returns the state of a counter at `number`, given that counters start at `zero`.
+    pub(super) fn from_counter(number: i64, zero: i64) -> TxnKeyState {
+        if number == zero { TxnKeyState::Empty } else { TxnKeyState::Number(number) }
+    }
+}
+
+/// A micro-operation on one key, including deletes and increments.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(in crate::transactions) enum ExtendedOp {
+    Read(TxnKeyState),
+    Write(TxnKeyState),
+    Delete,
+    Append(TxnValue),
+    Increment(CounterIncrement),
+}
+
+/// An increment of a counter, with its response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(in crate::transactions) struct CounterIncrement {
+    pub(in crate::transactions) delta: i64,
+    /// The counter's value after the increment, if the response gives it.
+    pub(in crate::transactions) result: Option<i64>,
+    /// Whether the response could instead be an echo of the delta or a row count.
+    pub(in crate::transactions) is_result_ambiguous: bool,
+}
+
+impl ExtendedOp {
+    pub(super) fn is_update(&self) -> bool {
+        !matches!(self, ExtendedOp::Read(_))
+    }
+
+    /// Discards the result, if this is an increment.
+    pub(super) fn clear_result(&mut self) {
+        if let ExtendedOp::Increment(increment) = self {
+            increment.result = None;
+        }
+    }
+}
+
+/// A micro-operation that the checker cannot interpret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::transactions) struct UnsupportedOp {
+    pub(in crate::transactions) transaction: u32,
+    pub(in crate::transactions) line: u32,
+    /// The operation's name in the file.
+    pub(in crate::transactions) name: String,
+    /// The reason as a phrase for a message, such as `is not supported`.
+    pub(in crate::transactions) reason: &'static str,
+    /// The key that the operation accesses; `None` if it may access any key.
+    pub(in crate::transactions) key: Option<TxnKey>,
+    /// Whether the operation's name marks it as read-only.
+    pub(in crate::transactions) is_read_only: bool,
+}
+
+/// The micro-operations of all transactions, including deletes, increments and unsupported ones.
+#[derive(Debug, Clone, Default)]
+pub(in crate::transactions) struct ExtendedOps {
+    /// The operations of each transaction. Failed and indeterminate transactions have no reads.
+    pub(in crate::transactions) transactions: Vec<Vec<(TxnKey, ExtendedOp)>>,
+    pub(in crate::transactions) unsupported: Vec<UnsupportedOp>,
+    /// Whether some operation reads all keys at once.
+    pub(in crate::transactions) reads_all_keys: bool,
+    /// The state of a key after a delete, which may differ from its initial state.
+    pub(in crate::transactions) deleted_state: TxnKeyState,
+    /// The assumed state of keys before the first transaction.
+    pub(super) initial_states: FxHashMap<TxnKey, TxnKeyState>,
+    /// The counter value that [`TxnKeyState::Empty`] represents.
+    pub(in crate::transactions) zero: i64,
+}
+
+impl ExtendedOps {
+    /// Converts a history that has only reads, writes and appends.
+    pub(in crate::transactions) fn from_history(history: &TxnHistory) -> ExtendedOps {
+        let steps = |txn: u32| {
+            history.ops_of(txn).iter().map(|packed| to_extended_op(history, *packed)).collect()
+        };
+        let transactions = (0..history.len() as u32).map(steps).collect();
+        ExtendedOps { transactions, ..ExtendedOps::default() }
+    }
+
+    /// Returns a copy in which ambiguous increment responses are counter values if `as_results` is
+    /// true, and are ignored otherwise. Returns `None` if no response is ambiguous.
+    pub(in crate::transactions) fn resolve_increment_results(
+        &self,
+        as_results: bool,
+    ) -> Option<ExtendedOps> {
+        let is_ambiguous = |(_, op): &(TxnKey, ExtendedOp)| {
+            matches!(op, ExtendedOp::Increment(CounterIncrement { is_result_ambiguous: true, .. }))
+        };
+        if !self.transactions.iter().flatten().any(is_ambiguous) {
+            return None;
+        }
+        let mut ops = self.clone();
+        for (_, op) in ops.transactions.iter_mut().flatten() {
+            if let ExtendedOp::Increment(CounterIncrement {
+                result,
+                is_result_ambiguous: may_be_step,
+                ..
+            }) = op
+                && std::mem::take(may_be_step)
+            {
+                *result = result.filter(|_| as_results);
+            }
+        }
+        Some(ops)
+    }
+
+    /// Returns a copy that ignores the responses of all increments.
+    pub(in crate::transactions) fn without_increment_results(&self) -> ExtendedOps {
+        let mut ops = self.clone();
+        for (_, op) in ops.transactions.iter_mut().flatten() {
+            if let ExtendedOp::Increment(increment) = op {
+                (increment.result, increment.is_result_ambiguous) = (None, false);
+            }
+        }
+        ops
+    }
+
+    /// Returns a copy in which increments are taken to return the old value, like fetch-and-add.
+    /// Returns `None` if no increment has an unambiguous result.
+    pub(in crate::transactions) fn with_fetch_and_add(&self) -> Option<ExtendedOps> {
+        let has_result = |(_, op): &(TxnKey, ExtendedOp)| {
+            matches!(
+                op,
+                ExtendedOp::Increment(CounterIncrement {
+                    result: Some(_),
+                    is_result_ambiguous: false,
+                    ..
+                })
+            )
+        };
+        let mut ops = self.transactions.iter().flatten().any(has_result).then(|| self.clone())?;
+        for (_, op) in ops.transactions.iter_mut().flatten() {
+            if let ExtendedOp::Increment(CounterIncrement { delta, result: Some(result), .. }) = op
+            {
+                *result = result.checked_add(*delta)?;
+            }
+        }
+        Some(ops)
+    }
+
+    pub(in crate::transactions) fn has_increments(&self) -> bool {
+        self.transactions.iter().flatten().any(|(_, op)| matches!(op, ExtendedOp::Increment(_)))
+    }
+
+    /// Returns a copy that assumes these initial states.
+    pub(in crate::transactions) fn with_initial_states(
+        &self,
+        initial_states: FxHashMap<TxnKey, TxnKeyState>,
+    ) -> ExtendedOps {
+        ExtendedOps { initial_states, ..self.clone() }
+    }
+
+    /// Returns the name and value of the smallest key in `initial_states` as text, and whether that
+    /// key is a counter.
+    pub(in crate::transactions) fn describe_initial_value(
+        &self,
+        history: &TxnHistory,
+        initial_states: &FxHashMap<TxnKey, TxnKeyState>,
+    ) -> Option<(String, String, bool)> {
+        let (key, state) = initial_states.iter().min_by_key(|(key, _)| **key)?;
+        let state = match state {
+            TxnKeyState::Value(value) => history.value_text(*value),
+            TxnKeyState::Number(number) => number.to_string(),
+            TxnKeyState::Empty | TxnKeyState::List(_) => return None,
+        };
+        let is_counter = self
+            .transactions
+            .iter()
+            .flatten()
+            .any(|step| matches!(step, (counted, ExtendedOp::Increment(_)) if counted == key));
+        Some((unquote(history.key_name(*key)).to_owned(), state, is_counter))
+    }
+
+    /// Returns the number of reads in successful transactions.
+    pub(in crate::transactions) fn n_reads(&self, history: &TxnHistory) -> usize {
+        let ended = history.transactions.iter().zip(&self.transactions);
+        let ended = ended.filter(|(one, _)| one.outcome == Outcome::Ok);
+        ended
+            .flat_map(|(_, steps)| steps)
+            .filter(|(_, op)| self.observed_state(op).is_some())
+            .count()
+    }
+
+    /// Returns the line and the response of the first increment whose response is ambiguous.
+    pub(super) fn first_ambiguous_increment(&self, history: &TxnHistory) -> Option<(u32, i64)> {
+        history.transactions.iter().zip(&self.transactions).find_map(|(one, steps)| {
+            steps.iter().find_map(|(_, op)| match op {
+                ExtendedOp::Increment(CounterIncrement {
+                    result,
+                    is_result_ambiguous: true,
+                    ..
+                }) => Some((one.lines[1], (*result)?)),
+                _ => None,
+            })
+        })
+    }
+
+    /// Returns the keys that have a repeated update or an unsupported operation.
+    pub(super) fn ambiguous_keys(&self) -> Vec<TxnKey> {
+        let mut known: FxHashSet<(TxnKey, &ExtendedOp)> = FxHashSet::default();
+        let steps = self.transactions.iter().flatten().filter(|(_, op)| op.is_update());
+        let mut keys: Vec<TxnKey> = steps
+            .filter(|(key, op)| !known.insert((*key, op)))
+            .map(|(key, _)| *key)
+            .chain(self.unsupported.iter().filter_map(|step| step.key))
+            .collect();
+        keys.sort_unstable();
+        keys.dedup();
+        keys
+    }
+
+    pub(super) fn ops_of(&self, transaction: u32) -> &[(TxnKey, ExtendedOp)] {
+        &self.transactions[transaction as usize]
+    }
+
+    /// Returns the state of `key` before the first transaction.
+    pub(super) fn initial_state(&self, key: TxnKey) -> TxnKeyState {
+        self.initial_states.get(&key).cloned().unwrap_or_default()
+    }
+
+    /// Returns the state after applying `op` to `state`, or `None` if `op` does not apply to it.
+    pub(super) fn apply(&self, state: &TxnKeyState, op: &ExtendedOp) -> Option<TxnKeyState> {
+        Some(match op {
+            ExtendedOp::Read(_) => state.clone(),
+            ExtendedOp::Write(new) => new.clone(),
+            ExtendedOp::Delete => self.deleted_state.clone(),
+            ExtendedOp::Append(value) => {
+                let mut list = match state {
+                    TxnKeyState::Empty => Vec::new(),
+                    TxnKeyState::List(list) => list.to_vec(),
+                    _ => return None,
+                };
+                list.push(*value);
+                TxnKeyState::List(list.into())
+            }
+            ExtendedOp::Increment(CounterIncrement { delta: step, .. }) => {
+                let number = match state {
+                    TxnKeyState::Empty => self.zero,
+                    TxnKeyState::Number(number) => *number,
+                    _ => return None,
+                };
+                TxnKeyState::from_counter(number.checked_add(*step)?, self.zero)
+            }
+        })
+    }
+
+    /// Returns the state that `op` observed, including its own effect, or `None` if it observed
+    /// none.
+    pub(super) fn observed_state(&self, op: &ExtendedOp) -> Option<TxnKeyState> {
+        match op {
+            ExtendedOp::Read(state) => Some(state.clone()),
+            ExtendedOp::Increment(CounterIncrement { result, .. }) => {
+                result.map(|result| TxnKeyState::from_counter(result, self.zero))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether `transaction` has an unsupported operation that may have modified `key`.
+    pub(super) fn has_unsupported_write(&self, transaction: u32, key: TxnKey) -> bool {
+        let may_write_key = |step: &UnsupportedOp| {
+            step.transaction == transaction
+                && !step.is_read_only
+                && step.key.is_none_or(|touched| touched == key)
+        };
+        self.unsupported.iter().any(may_write_key)
+    }
+
+    /// Returns whether `reader` may have observed an unsupported operation on `key`. Under
+    /// real-time order, it cannot observe a transaction that was invoked after it completed.
+    pub(super) fn may_observe_unsupported(
+        &self,
+        history: &TxnHistory,
+        level: IsolationLevel,
+        reader: u32,
+        key: TxnKey,
+    ) -> bool {
+        let keeps_time =
+            level.order == OrderConstraint::RealTime && level.isolation >= Isolation::ReadCommitted;
+        let ended_ns = history.transactions[reader as usize]
+            .returned_ns
+            .saturating_add(history.clock_error_ns);
+        self.unsupported.iter().any(|step| {
+            let began_ns = history.transactions[step.transaction as usize].invoked_ns;
+            !step.is_read_only
+                && step.key.is_none_or(|touched| touched == key)
+                && (!keeps_time || ended_ns >= began_ns || step.transaction == reader)
+        })
+    }
+}
+
+fn to_extended_op(history: &TxnHistory, packed: PackedMicroOp) -> (TxnKey, ExtendedOp) {
+    let (key, step) = (packed.key(), packed.op());
+    let op = match step {
+        MicroOp::Append(value) => ExtendedOp::Append(value),
+        MicroOp::Write(value) if history.is_null(value) => ExtendedOp::Write(TxnKeyState::Empty),
+        MicroOp::Write(value) => ExtendedOp::Write(TxnKeyState::Value(value)),
+        MicroOp::ReadValue(value) => ExtendedOp::Read(TxnKeyState::Value(value)),
+        MicroOp::ReadNull => ExtendedOp::Read(TxnKeyState::Empty),
+        MicroOp::ReadPrefix(_) | MicroOp::ReadDivergent(_) => {
+            ExtendedOp::Read(list_state(history.observed_list(key, step).unwrap_or_default()))
+        }
+    };
+    (key, op)
+}
+
+/// Returns the state of a list with these elements; an empty list is the empty state.
+pub(in crate::transactions) fn list_state(list: &[TxnValue]) -> TxnKeyState {
+    if list.is_empty() { TxnKeyState::Empty } else { TxnKeyState::List(list.into()) }
+}
+
+/// Formats extended operations for reports, as in `read x: 5, delete y`.
+pub(super) struct ExtendedOpFormatter<'w> {
+    pub(super) history: &'w TxnHistory,
+    pub(super) ops: &'w ExtendedOps,
+}
+
+/// Maximum number of operations shown per transaction; the rest are only counted.
+const SHOWN_MAX: usize = 8;
+
+impl ExtendedOpFormatter<'_> {
+    pub(super) fn format_transaction(&self, txn: u32) -> String {
+        let steps = self.ops.ops_of(txn);
+        let mut parts: Vec<String> =
+            steps.iter().take(SHOWN_MAX).map(|step| self.format_op(step)).collect();
+        let unsupported = self.ops.unsupported.iter().filter(|step| step.transaction == txn);
+        parts.extend(unsupported.map(|step| format!("`{}`", step.name)));
+        if steps.len() > SHOWN_MAX {
+            parts.push(format!("{} more", steps.len() - SHOWN_MAX));
+        }
+        if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+    }
+
+    fn format_op(&self, (key, op): &(TxnKey, ExtendedOp)) -> String {
+        let key = unquote(self.history.key_name(*key)).to_owned();
+        match op {
+            ExtendedOp::Read(state) => format!("read {key}: {}", self.format_state(state)),
+            ExtendedOp::Write(state) => format!("write {key} = {}", self.format_state(state)),
+            ExtendedOp::Delete => format!("delete {key}"),
+            ExtendedOp::Append(value) => format!("append {} to {key}", self.format_value(*value)),
+            ExtendedOp::Increment(CounterIncrement { delta: step, result, .. }) => {
+                let result = result.map(|result| format!(", returning {result}"));
+                format!("add {step} to {key}{}", result.unwrap_or_default())
+            }
+        }
+    }
+
+    fn format_value(&self, value: TxnValue) -> String {
+        if value == TxnValue::UNOBSERVED {
+            return "…".to_owned();
+        }
+        unquote(&self.history.value_text(value)).to_owned()
+    }
+
+    pub(super) fn format_state(&self, state: &TxnKeyState) -> String {
+        match state {
+            TxnKeyState::Empty => self.history.initial_text().to_owned(),
+            TxnKeyState::Value(value) => self.format_value(*value),
+            TxnKeyState::Number(number) => number.to_string(),
+            TxnKeyState::List(list) => {
+                let parts: Vec<String> =
+                    list.iter().map(|value| self.format_value(*value)).collect();
+                format!("[{}]", parts.join(" "))
+            }
+        }
+    }
+}
+
+/// Strips the quotes from a JSON string.
+pub(super) fn unquote(text: &str) -> &str {
+    text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text)
+}
+
+/// Returns whether a transaction succeeded or is indeterminate.
+pub(super) fn may_have_committed(history: &TxnHistory, txn: u32) -> bool {
+    history.transactions[txn as usize].outcome != Outcome::Fail
+}
+
+/// Returns whether the same client completed transaction `first` before it invoked `second`.
+pub(in crate::transactions) fn precedes_in_session(
+    history: &TxnHistory,
+    first: u32,
+    second: u32,
+) -> bool {
+    let [one, other] = [first, second].map(|txn| &history.transactions[txn as usize]);
+    // Line numbers break ties in time.
+    history.sessions[first as usize] == history.sessions[second as usize]
+        && first < second
+        && (one.returned_ns < other.invoked_ns
+            || one.returned_ns == other.invoked_ns && one.lines[1] <= other.lines[0])
+}

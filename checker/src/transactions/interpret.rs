@@ -1,0 +1,194 @@
+//! What a file of transactions leaves open, as other transactions: whether the lines or the times
+//! say what came first, and whether a number between quotes is that number.
+//!
+//! [`interpret`](crate::formats::interpret) finds the same readings in a history.
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::data::{
+    MicroOp, Outcome, PackedMicroOp, Transaction, TxnCompletion, TxnHistory, TxnHistoryBuilder,
+    TxnHistoryError, TxnKey, TxnReadResult, TxnValue,
+};
+use crate::history::value_text::unquote_scalar;
+use crate::sorting::LightSort as _;
+
+/// Number of reads to sample when checking whether clients return the values that were written.
+const SAMPLED_READS: usize = 32;
+
+/// The invocation and completion time of each transaction, in nanoseconds.
+pub(crate) type TxnIntervals = Vec<[u64; 2]>;
+
+/// A read that returned a written number as a string, or a written string as a number.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct QuotingMismatch {
+    /// The line number of the read's completion.
+    pub(crate) line: u32,
+    /// The value as it was written.
+    pub(crate) written: String,
+    /// The value as the read returned it.
+    pub(crate) returned: String,
+}
+
+impl TxnHistory {
+    /// Returns the times adjusted to increase strictly in line order.
+    pub(crate) fn times_in_line_order(&self) -> TxnIntervals {
+        let mut events: Vec<(u32, u32, bool)> = Vec::with_capacity(2 * self.len());
+        for (txn, transaction) in (0..).zip(&self.transactions) {
+            events.push((transaction.lines[0], txn, false));
+            if transaction.returned_ns != u64::MAX {
+                events.push((transaction.lines[1], txn, true));
+            }
+        }
+        events.sort_unstable();
+        let mut times = vec![[0, u64::MAX]; self.len()];
+        let mut next_ns = 0;
+        for (_, txn, is_end) in events {
+            let Transaction { invoked_ns, returned_ns, .. } = self.transactions[txn as usize];
+            let time_ns = if is_end { returned_ns } else { invoked_ns }.max(next_ns);
+            times[txn as usize][usize::from(is_end)] = time_ns;
+            next_ns = time_ns + 1;
+        }
+        times
+    }
+
+    /// Returns the current invocation and completion times.
+    pub(crate) fn times(&self) -> TxnIntervals {
+        self.transactions.iter().map(|one| [one.invoked_ns, one.returned_ns]).collect()
+    }
+
+    /// Replaces the times. The new times must preserve the invocation order.
+    pub(crate) fn set_times(&mut self, times: &TxnIntervals) {
+        for (transaction, times) in self.transactions.iter_mut().zip(times) {
+            [transaction.invoked_ns, transaction.returned_ns] = *times;
+        }
+    }
+
+    /// Returns the first read that returned a written number as a string, or the reverse. Returns
+    /// `None` if numeric strings were both written and read, since they are then real strings.
+    pub(crate) fn find_quoting_mismatch(&self) -> Option<QuotingMismatch> {
+        let numbers = self.numeric_strings();
+        if numbers.is_empty() {
+            return None;
+        }
+        let written: FxHashSet<TxnValue> = self
+            .micro_ops
+            .iter()
+            .filter_map(|packed| match packed.op() {
+                MicroOp::Append(value) | MicroOp::Write(value) => Some(value),
+                _ => None,
+            })
+            .collect();
+        // Maps each unwritten value to the written value that differs from it only in quoting.
+        let others: FxHashMap<TxnValue, TxnValue> = numbers
+            .iter()
+            .filter_map(|(&text, &number)| Some((text, number?)))
+            .flat_map(|(text, number)| [(text, number), (number, text)])
+            .filter(|(seen, other)| !written.contains(seen) && written.contains(other))
+            .collect();
+        let mut found = None;
+        for (txn, transaction) in (0_u32..).zip(&self.transactions) {
+            if transaction.outcome != Outcome::Ok {
+                continue;
+            }
+            for packed in self.ops_of(txn) {
+                let values = match packed.op() {
+                    MicroOp::ReadValue(value) => vec![value],
+                    step => self.observed_list(packed.key(), step).unwrap_or_default().to_vec(),
+                };
+                for value in values {
+                    if written.contains(&value) {
+                        if numbers.contains_key(&value) {
+                            return None;
+                        }
+                    } else if let Some(&other) = others.get(&value).filter(|_| found.is_none()) {
+                        found = Some(QuotingMismatch {
+                            line: transaction.lines[1],
+                            written: self.value_text(other),
+                            returned: self.value_text(value),
+                        });
+                    }
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns whether read or written values may be wrapped in an envelope: none of the first
+    /// values read was ever written, and not all values are numbers.
+    pub(crate) fn may_have_wrapped_values(&self) -> bool {
+        let reads = (0..self.len() as u32)
+            .filter(|&txn| self.transactions[txn as usize].outcome == Outcome::Ok)
+            .flat_map(|txn| self.ops_of(txn));
+        let first = |packed: &PackedMicroOp| match packed.op() {
+            MicroOp::ReadValue(value) => Some(value),
+            step => self.observed_list(packed.key(), step)?.first().copied(),
+        };
+        let seen: FxHashSet<TxnValue> = reads.filter_map(first).take(SAMPLED_READS).collect();
+        let is_seen = |packed: &PackedMicroOp| match packed.op() {
+            MicroOp::Append(value) | MicroOp::Write(value) => seen.contains(&value),
+            _ => false,
+        };
+        let has_texts = self.text_values().next().is_some();
+        has_texts && !seen.is_empty() && !self.micro_ops.iter().any(is_seen)
+    }
+
+    /// Maps each numeric string to the value of its number, if the history may contain that number.
+    fn numeric_strings(&self) -> FxHashMap<TxnValue, Option<TxnValue>> {
+        let of_text = |(value, text): (TxnValue, &str)| {
+            let number = unquote_scalar(text)?;
+            Some((value, self.find_value(number)))
+        };
+        self.text_values().filter_map(of_text).collect()
+    }
+
+    /// Returns a copy in which numeric strings are replaced by their numbers.
+    ///
+    /// # Errors
+    /// The same as for [`TxnHistoryBuilder::finish`].
+    pub(crate) fn with_numbers_unquoted(&self) -> Result<TxnHistory, TxnHistoryError> {
+        let mut builder = TxnHistoryBuilder::with_settings_of(self);
+        let mut known: FxHashMap<TxnValue, TxnValue> = FxHashMap::default();
+        let mut unquote = |builder: &mut TxnHistoryBuilder, value: TxnValue| {
+            *known.entry(value).or_insert_with(|| {
+                let text = self.value_text(value);
+                builder.value(unquote_scalar(&text).unwrap_or(&text))
+            })
+        };
+        let mut txns: Vec<u32> = (0..self.len() as u32).collect();
+        // Add the transactions in completion line order, as the line scanner does.
+        txns.light_sort_by_key(|&txn| {
+            let [begin, end] = self.transactions[txn as usize].lines;
+            (end.wrapping_sub(1), begin)
+        });
+        for txn in txns {
+            for packed in self.ops_of(txn) {
+                let key: TxnKey = builder.key(self.key_name(packed.key()));
+                match packed.op() {
+                    MicroOp::Append(value) => {
+                        let value = unquote(&mut builder, value);
+                        builder.append(key, value);
+                    }
+                    MicroOp::Write(value) => {
+                        let value = unquote(&mut builder, value);
+                        builder.write(key, value);
+                    }
+                    MicroOp::ReadValue(value) => {
+                        let value = unquote(&mut builder, value);
+                        builder.read(key, TxnReadResult::Value(value));
+                    }
+                    MicroOp::ReadNull => builder.read(key, TxnReadResult::Nothing),
+                    step => {
+                        let list = self.observed_list(packed.key(), step).unwrap_or_default();
+                        let list: Vec<TxnValue> =
+                            list.iter().map(|&value| unquote(&mut builder, value)).collect();
+                        builder.read(key, TxnReadResult::List(&list));
+                    }
+                }
+            }
+            let Transaction { process, invoked_ns, returned_ns, lines, outcome, .. } =
+                self.transactions[txn as usize];
+            builder.end(TxnCompletion { process, invoked_ns, returned_ns, lines, outcome });
+        }
+        builder.finish()
+    }
+}

@@ -1,0 +1,66 @@
+//! Formats the transactions of a witness as a standalone history file.
+
+use std::fmt::Write;
+
+use super::data::{MicroOp, Outcome, PackedMicroOp, Transaction, TxnHistory, TxnKey, TxnValue};
+
+/// Returns one JSON line per invocation and known completion, in time order. The reads of a
+/// sub-history omit other transactions' writes, so the lines alone show the anomaly.
+pub(super) fn format_history(subhistory: &TxnHistory) -> String {
+    format_history_with(&subhistory.transactions, |txn, is_completion| {
+        subhistory
+            .ops_of(txn)
+            .iter()
+            .map(|packed| format_micro_op(subhistory, *packed, is_completion))
+            .collect()
+    })
+}
+
+/// Formats transactions as JSON lines, with `format_ops` supplying the micro-operations of each.
+pub(super) fn format_history_with(
+    transactions: &[Transaction],
+    format_ops: impl Fn(u32, bool) -> Vec<String>,
+) -> String {
+    let mut events: Vec<(u64, bool, u32)> = Vec::new();
+    for (txn, transaction) in (0_u32..).zip(transactions) {
+        events.push((transaction.invoked_ns, false, txn));
+        if transaction.outcome != Outcome::Unknown {
+            events.push((transaction.returned_ns, true, txn));
+        }
+    }
+    events.sort_unstable();
+    let mut text = String::new();
+    for (time_ns, is_end, txn) in events {
+        let transaction = &transactions[txn as usize];
+        let kind = match transaction.outcome {
+            _ if !is_end => "invoke",
+            Outcome::Fail => "fail",
+            _ => "ok",
+        };
+        let (process, format_ops) = (transaction.process, format_ops(txn, kind == "ok").join(","));
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(
+            text,
+            r#"{{"time":{time_ns},"type":"{kind}","process":{process},"f":"txn","value":[{format_ops}]}}"#
+        );
+    }
+    text
+}
+
+/// Formats a micro-operation as JSON. A read's result appears only in the completion.
+fn format_micro_op(subhistory: &TxnHistory, packed: PackedMicroOp, is_completion: bool) -> String {
+    let key: TxnKey = packed.key();
+    let name = subhistory.key_name(key);
+    let value = |value: TxnValue| subhistory.value_text(value);
+    match packed.op() {
+        MicroOp::Append(written) => format!(r#"["append",{name},{}]"#, value(written)),
+        MicroOp::Write(written) => format!(r#"["w",{name},{}]"#, value(written)),
+        MicroOp::ReadValue(seen) if is_completion => format!(r#"["r",{name},{}]"#, value(seen)),
+        MicroOp::ReadPrefix(_) | MicroOp::ReadDivergent(_) if is_completion => {
+            let list = subhistory.observed_list(key, packed.op()).unwrap_or_default().iter();
+            let list: Vec<String> = list.map(|&element| value(element)).collect();
+            format!(r#"["r",{name},[{}]]"#, list.join(","))
+        }
+        _ => format!(r#"["r",{name},null]"#),
+    }
+}

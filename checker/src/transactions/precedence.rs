@@ -1,0 +1,139 @@
+//! Computes the real-time order and the session order of transactions.
+//!
+//! A transaction follows another in real time if it was invoked after the other completed. There
+//! are quadratically many such pairs, so a chain of *barrier* vertices represents them: each
+//! completion leads to the next barrier, and each barrier leads to the transactions invoked after
+//! it.
+//!
+//! A *session* is the sequence of one client's transactions. An indeterminate transaction may take
+//! effect at any time, so it ends its session, and the client continues in a new one. Concurrent
+//! transactions of one client are unordered.
+
+use rustc_hash::FxHashMap;
+
+use super::data::{Outcome, Transaction, TxnHistory};
+
+/// Marks a missing predecessor or barrier.
+pub(super) const NONE: u32 = u32::MAX;
+
+/// Returns the session id of each transaction, which must be in invocation order. `clients` maps a
+/// process to its client where the two differ.
+pub(super) fn assign_sessions(
+    transactions: &[Transaction],
+    clients: &FxHashMap<u64, u64>,
+) -> Vec<u32> {
+    let mut current: FxHashMap<u64, u32> = FxHashMap::default();
+    let mut n_sessions = 0;
+    let mut session = |transaction: &Transaction| {
+        let client = *clients.get(&transaction.process).unwrap_or(&transaction.process);
+        let session = *current.entry(client).or_insert_with(|| {
+            n_sessions += 1;
+            n_sessions - 1
+        });
+        if transaction.returned_ns == u64::MAX {
+            current.remove(&client);
+        }
+        session
+    };
+    transactions.iter().map(&mut session).collect()
+}
+
+/// The latest transactions of one session: the candidates for a direct predecessor of the next one.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SessionFrontier(Vec<u32>);
+
+impl SessionFrontier {
+    /// Returns the direct session predecessors of `txn`. Calls must come in invocation order.
+    pub(super) fn predecessors(
+        &mut self,
+        history: &TxnHistory,
+        txn: u32,
+    ) -> impl Iterator<Item = u32> {
+        let precedes = move |first: u32, second: u32| {
+            let [one, other] = [first, second].map(|txn| &history.transactions[txn as usize]);
+            // One clock stamps both transactions, so there is no clock error. If the times are
+            // equal, line order shows whether the completion came first.
+            let is_touching = one.returned_ns == other.invoked_ns && one.lines[1] <= other.lines[0];
+            first < second && (one.returned_ns < other.invoked_ns || is_touching)
+        };
+        let newest = self.0.iter().rev().copied().find(|&other| precedes(other, txn));
+        if let Some(newest) = newest {
+            self.0.retain(|&other| !precedes(other, newest));
+        }
+        self.0.iter().copied().filter(move |&other| precedes(other, txn))
+    }
+
+    pub(super) fn push(&mut self, txn: u32) {
+        self.0.push(txn);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TxnPrecedence {
+    /// A direct session predecessor of each transaction, or [`NONE`].
+    pub(super) previous: Vec<u32>,
+    /// Further (predecessor, successor) pairs, for clients with concurrent transactions.
+    pub(super) also_previous: Vec<(u32, u32)>,
+    /// For each transaction, the last barrier before its invocation.
+    pub(super) invocation_barrier: Vec<u32>,
+    /// For each transaction, the first barrier after its completion.
+    pub(super) completion_barrier: Vec<u32>,
+    pub(super) n_barriers: u32,
+}
+
+impl TxnPrecedence {
+    /// Computes the session and real-time order among the `committed` transactions.
+    pub(super) fn new(history: &TxnHistory, committed: &[bool]) -> TxnPrecedence {
+        let n = history.len();
+        let mut times = TxnPrecedence {
+            invocation_barrier: vec![NONE; n],
+            completion_barrier: vec![NONE; n],
+            ..TxnPrecedence::default()
+        };
+        times.order_sessions(history, committed);
+        let mut ended: Vec<u32> = (0..n as u32)
+            .filter(|&txn| {
+                committed[txn as usize] && history.transactions[txn as usize].outcome == Outcome::Ok
+            })
+            .collect();
+        ended.sort_by_key(|&txn| history.transactions[txn as usize].returned_ns);
+        let mut ended = ended.into_iter().peekable();
+        for (txn, transaction) in history.transactions.iter().enumerate() {
+            let has_ended = |other: &u32| {
+                let returned_ns = history.transactions[*other as usize].returned_ns;
+                returned_ns.saturating_add(history.clock_error_ns) < transaction.invoked_ns
+            };
+            let mut is_new = false;
+            while let Some(other) = ended.next_if(has_ended) {
+                times.completion_barrier[other as usize] = times.n_barriers;
+                is_new = true;
+            }
+            times.n_barriers += u32::from(is_new);
+            times.invocation_barrier[txn] = times.n_barriers.checked_sub(1).unwrap_or(NONE);
+        }
+        times
+    }
+
+    fn order_sessions(&mut self, history: &TxnHistory, committed: &[bool]) {
+        self.previous = vec![NONE; history.len()];
+        let n_sessions = history.sessions.iter().max().map_or(0, |last| *last as usize + 1);
+        let mut recent = vec![SessionFrontier::default(); n_sessions];
+        for (txn, &session) in (0_u32..).zip(&history.sessions) {
+            if !committed[txn as usize] {
+                continue;
+            }
+            let recent = &mut recent[session as usize];
+            let mut before = recent.predecessors(history, txn);
+            self.previous[txn as usize] = before.next().unwrap_or(NONE);
+            self.also_previous.extend(before.map(|other| (other, txn)));
+            recent.push(txn);
+        }
+    }
+
+    /// Returns whether `first` completed before `second` was invoked.
+    pub(super) fn precedes_in_real_time(&self, first: u32, second: u32) -> bool {
+        let (before, after) =
+            (self.completion_barrier[first as usize], self.invocation_barrier[second as usize]);
+        before != NONE && after != NONE && before <= after
+    }
+}

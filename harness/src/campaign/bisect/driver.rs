@@ -1,0 +1,199 @@
+//! Drives a bisection: builds the revisions that the search picks and runs the plan on them.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+
+use super::worktree::list_revisions;
+use super::{BayesianBisection, BisectAction, BuildOutcome, BuildWorktree, GitRevision};
+use crate::campaign::{AttemptOutcome, Reproducer};
+use crate::options::program;
+use crate::plan::Plan;
+use crate::report::stdout;
+
+/// Reproductions required on the bad revision before the search starts, to estimate the failure
+/// rate.
+const INITIAL_HITS: u32 = 2;
+
+/// Maximum number of runs for the initial reproductions. Bisecting a rate below 5 % would take
+/// days.
+const INITIAL_RUNS_MAX: u32 = 40;
+
+/// Number of consecutive inconclusive runs after which a revision is skipped.
+const INCONCLUSIVE_MAX: u32 = 3;
+
+/// The violation, revision range and build command of a bisection.
+pub(crate) struct BisectOptions {
+    pub(crate) plan: Plan,
+    /// Name of the failure group that counts as a reproduction.
+    pub(crate) target_group: String,
+    pub(crate) repository: PathBuf,
+    pub(crate) good: String,
+    pub(crate) bad: String,
+    /// The shell command that builds a revision.
+    pub(crate) build: String,
+    /// Path of the built binary, relative to the worktree.
+    pub(crate) program: Option<PathBuf>,
+    /// Directory for the worktree and the runs.
+    pub(crate) out_dir: PathBuf,
+}
+
+/// The result of a bisection.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum BisectOutcome {
+    /// One of the revisions in `first` introduced the violation, with probability `certainty`.
+    Found {
+        first: Vec<GitRevision>,
+        certainty: f64,
+        runs: u32,
+        skipped: Vec<(GitRevision, String)>,
+    },
+    /// The bad revision could not be tested or reproduced too rarely, for the given reason.
+    NotBad(String),
+    /// The user interrupted the bisection.
+    Interrupted,
+}
+
+/// Searches for the revision that introduced a violation.
+///
+/// # Errors
+/// If a revision is unknown, git fails, or runs cannot be started.
+pub(crate) fn run_bisection(options: &BisectOptions) -> Result<BisectOutcome> {
+    let revisions = list_revisions(&options.repository, &options.good, &options.bad)?;
+    stdout::print_note(&format!("bisecting {} revisions", revisions.len()));
+    let trials = Reproducer::new(&options.out_dir, Vec::new(), options.target_group.clone())?;
+    let tree = BuildWorktree::create(
+        &options.repository,
+        &options.out_dir,
+        &options.build,
+        options.program.as_deref(),
+    )?;
+    let search = BayesianBisection::new(revisions.len());
+    let mut driver = BisectDriver {
+        plan: &options.plan,
+        revisions,
+        trials,
+        tree,
+        search,
+        built_index: None,
+        skipped: Vec::new(),
+    };
+    let bisected = driver.run();
+    driver.trials.remove_run_dirs();
+    bisected
+}
+
+struct BisectDriver<'a> {
+    plan: &'a Plan,
+    revisions: Vec<GitRevision>,
+    trials: Reproducer,
+    tree: BuildWorktree,
+    search: BayesianBisection,
+    /// Index of the revision that is currently built.
+    built_index: Option<usize>,
+    skipped: Vec<(GitRevision, String)>,
+}
+
+/// The result of testing one revision once.
+enum RevisionTestResult {
+    Ran(AttemptOutcome),
+    Skipped,
+    Interrupted,
+}
+
+impl BisectDriver<'_> {
+    fn run(&mut self) -> Result<BisectOutcome> {
+        let bad = self.revisions.len() - 1;
+        let mut hits = 0;
+        while hits < INITIAL_HITS {
+            match self.test_revision(bad)? {
+                RevisionTestResult::Interrupted => return Ok(BisectOutcome::Interrupted),
+                RevisionTestResult::Skipped => {
+                    let reason = self.skipped.pop().map(|(_, reason)| reason).unwrap_or_default();
+                    return Ok(BisectOutcome::NotBad(format!(
+                        "the bad revision cannot be tested: {reason}"
+                    )));
+                }
+                RevisionTestResult::Ran(seen) => hits += u32::from(seen == AttemptOutcome::Hit),
+            }
+            if self.trials.runs >= INITIAL_RUNS_MAX && hits < INITIAL_HITS {
+                let runs = self.trials.runs;
+                let message = format!(
+                    "the violation reproduced in only {hits} of {runs} runs of the bad revision, \
+                     so it is too rare to bisect"
+                );
+                return Ok(BisectOutcome::NotBad(message));
+            }
+        }
+        loop {
+            let index = match self.search.next_action(self.built_index) {
+                BisectAction::Run(index) => index,
+                BisectAction::Found(first, certainty) => {
+                    return Ok(BisectOutcome::Found {
+                        first: self.revisions[first].to_vec(),
+                        certainty,
+                        runs: self.trials.runs,
+                        skipped: std::mem::take(&mut self.skipped),
+                    });
+                }
+            };
+            if matches!(self.test_revision(index)?, RevisionTestResult::Interrupted) {
+                return Ok(BisectOutcome::Interrupted);
+            }
+        }
+    }
+
+    /// Builds a revision if necessary, and runs it until a run is conclusive.
+    fn test_revision(&mut self, index: usize) -> Result<RevisionTestResult> {
+        let revision = self.revisions[index].clone();
+        let name = revision.label();
+        if self.built_index != Some(index) {
+            self.built_index = None;
+            stdout::print_note(&format!("building {name}"));
+            match self.tree.build(&revision, &self.plan.system, self.trials.signals())? {
+                BuildOutcome::Interrupted => return Ok(RevisionTestResult::Interrupted),
+                BuildOutcome::Failed(reason) => return Ok(self.skip_revision(index, reason)),
+                BuildOutcome::Program(built) => {
+                    self.trials.set_run_args(vec![program::program_arg(&built.path).into()]);
+                    self.built_index = Some(index);
+                }
+            }
+        }
+        let mut last_output = String::new();
+        for _ in 0..INCONCLUSIVE_MAX {
+            let Some(trial) = self.trials.run(self.plan)? else {
+                return Ok(RevisionTestResult::Interrupted);
+            };
+            if trial.outcome == AttemptOutcome::Inconclusive {
+                last_output = trial.last_error;
+                continue;
+            }
+            self.search.record_run(index, trial.outcome == AttemptOutcome::Hit);
+            let message = match &trial.outcome {
+                AttemptOutcome::Hit => "the violation reproduced".to_owned(),
+                AttemptOutcome::Other(group) => format!("a different violation ({group})"),
+                AttemptOutcome::Clean | AttemptOutcome::Inconclusive => "no violation".to_owned(),
+            };
+            stdout::print_note(&format!("run {}: {name}: {message}", self.trials.runs));
+            return Ok(RevisionTestResult::Ran(trial.outcome));
+        }
+        let reason = format!("{INCONCLUSIVE_MAX} runs were inconclusive: {last_output}");
+        Ok(self.skip_revision(index, reason))
+    }
+
+    fn skip_revision(&mut self, index: usize, reason: String) -> RevisionTestResult {
+        let revision = self.revisions[index].clone();
+        stdout::print_note(&format!("skipped {}: {reason}", revision.label()));
+        self.search.skip(index);
+        self.skipped.push((revision, reason));
+        RevisionTestResult::Skipped
+    }
+}
+
+impl GitRevision {
+    /// Returns the short hash and the subject, as in `1a2b3c4d5e (fix the parser)`.
+    pub(crate) fn label(&self) -> String {
+        let short = self.hash.get(..10).unwrap_or(&self.hash);
+        format!("{short} ({})", self.subject)
+    }
+}

@@ -1,0 +1,275 @@
+//! Executes the runs of a comparison: every setting under every fault profile, one run at a time.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use serde::Serialize;
+
+use super::cell::{ComparisonCell, MetricRange};
+use super::measurements::{RunMeasurements, measure_latest_run};
+use super::predict;
+use super::theory::{ScalingFits, ScalingPoint};
+use crate::campaign::{ChildRunSpec, RunPool};
+use crate::options::plan::{is_cluster_file, plan_from_args};
+use crate::report::stdout;
+use crate::results::LATEST;
+use crate::seed::derived_seed;
+use crate::seed::generator;
+use crate::seed::shuffle;
+
+/// One of the settings being compared.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SettingVariant {
+    /// The setting's name in reports.
+    pub(crate) name: String,
+    /// The `squall run` arguments that select the setting.
+    pub(crate) args: Vec<String>,
+}
+
+/// The settings, faults and run parameters of a comparison.
+#[derive(Debug, Clone)]
+pub(crate) struct CompareOptions {
+    pub(crate) variants: Vec<SettingVariant>,
+    /// Fault profiles, in the syntax of `--faults`.
+    pub(crate) faults: Vec<String>,
+    /// Client counts at which each setting is also run without a rate limit or faults.
+    pub(crate) concurrency: Vec<u32>,
+    pub(crate) time_ms: u64,
+    pub(crate) repetitions: u32,
+    pub(crate) seed: u64,
+    pub(crate) out: PathBuf,
+    /// Whether to keep the directory of every run.
+    pub(crate) keep_runs: bool,
+}
+
+/// One setting's throughput and latency as the number of clients grows.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct ScalingSeries {
+    pub(crate) setting: String,
+    /// One measurement per run.
+    pub(crate) points: Vec<ScalingPoint>,
+    /// The fitted scaling laws; `None` if there are too few client counts.
+    pub(crate) fits: Option<ScalingFits>,
+}
+
+/// All measurements of a comparison.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ComparisonResults {
+    /// The cells, ordered by setting and then by fault profile.
+    pub(crate) cells: Vec<ComparisonCell>,
+    pub(crate) scaling: Vec<ScalingSeries>,
+    /// Whether the user interrupted the comparison.
+    pub(crate) interrupted: bool,
+}
+
+/// Clients per key in the scaling runs.
+const CLIENTS_PER_KEY: u32 = 5;
+
+/// One run to execute in each repetition.
+#[derive(Debug, Clone, Copy)]
+enum CompareJob {
+    /// A run for the cell with this index.
+    Cell(usize),
+    /// A scaling run: the setting's index and the number of clients.
+    Load(usize, u32),
+}
+
+/// Executes all runs of a comparison.
+///
+/// # Errors
+/// If a setting cannot be run or its directory cannot be written.
+pub(crate) fn run_comparison(options: &CompareOptions) -> Result<ComparisonResults> {
+    let mut results = ComparisonResults::new(options)?;
+    let loads =
+        |index| options.concurrency.iter().map(move |clients| CompareJob::Load(index, *clients));
+    let jobs: Vec<CompareJob> = (0..results.cells.len())
+        .map(CompareJob::Cell)
+        .chain((0..results.scaling.len()).flat_map(loads))
+        .collect();
+    let mut pool = RunPool::new()?;
+    let total = jobs.len() * options.repetitions as usize;
+    for repetition in 0..options.repetitions {
+        let mut order = jobs.clone();
+        shuffle(&mut order, &mut generator(options.seed + u64::from(repetition), "compare"));
+        for (index, job) in order.into_iter().enumerate() {
+            let number = repetition as usize * jobs.len() + index + 1;
+            let out = options.out.join(format!("run-{number}"));
+            let args = job.to_args(options, &results.cells, repetition);
+            let args = args.into_iter().map(Into::into).collect();
+            pool.start((), out.clone(), ChildRunSpec { args, ..ChildRunSpec::default() })?;
+            if pool.wait_next()?.is_some_and(|done| done.interrupted) {
+                results.interrupted = true;
+                return Ok(results);
+            }
+            let mut measured = measure_latest_run(&out);
+            measured.folder = options.keep_runs.then(|| out.join(LATEST).display().to_string());
+            let summary = results.record_run(job, measured, &out);
+            stdout::print_note(&format!("{number:>3} of {total}  {summary}"));
+        }
+    }
+    for scaling in &mut results.scaling {
+        scaling.fits = ScalingFits::from_points(&scaling.points);
+    }
+    Ok(results)
+}
+
+impl ComparisonResults {
+    /// Creates the cells and scaling series, all still empty.
+    fn new(options: &CompareOptions) -> Result<ComparisonResults> {
+        let mut results = ComparisonResults::default();
+        for variant in &options.variants {
+            for faults in &options.faults {
+                let plan = plan_from_args(&build_run_args(options, variant, faults, 0))?;
+                results.cells.push(ComparisonCell {
+                    setting: variant.name.clone(),
+                    faults: faults.clone(),
+                    theory: predict(&plan.system),
+                    runs: Vec::new(),
+                    example: None,
+                    trouble: None,
+                });
+            }
+            if !options.concurrency.is_empty() {
+                let setting = variant.name.clone();
+                results.scaling.push(ScalingSeries { setting, points: Vec::new(), fits: None });
+            }
+        }
+        Ok(results)
+    }
+
+    /// Records a run and returns a one-line summary. Unless all runs are kept, deletes the run
+    /// directory except for a cell's first violation.
+    fn record_run(&mut self, job: CompareJob, measured: RunMeasurements, out: &Path) -> String {
+        let index = match job {
+            CompareJob::Cell(index) => index,
+            CompareJob::Load(index, clients) => {
+                if measured.folder.is_none() {
+                    let _ = fs::remove_dir_all(out);
+                }
+                let latencies = [measured.read, measured.write];
+                let means: Vec<f64> =
+                    latencies.iter().flatten().map(|latency| latency.mean_ms).collect();
+                let mean_ms = means.iter().sum::<f64>() / means.len() as f64;
+                let scaling = &mut self.scaling[index];
+                let Some(per_second) = measured.per_second.filter(|_| !means.is_empty()) else {
+                    let reason = measured.reason.unwrap_or_default();
+                    return format!(
+                        "{}, {clients} clients: no operation succeeded {reason}",
+                        scaling.setting
+                    );
+                };
+                scaling.points.push(ScalingPoint { clients, per_second, mean_ms });
+                return format!("{}, {clients} clients: {per_second:.0} ops/s", scaling.setting);
+            }
+        };
+        let cell = &mut self.cells[index];
+        let summary = match measured.violated {
+            Some(true) => "violation found".to_owned(),
+            Some(false) => "valid".to_owned(),
+            None => {
+                let reason = measured.reason.clone().unwrap_or_default();
+                cell.trouble =
+                    cell.trouble.take().or(Some(reason.clone()).filter(|it| !it.is_empty()));
+                if reason.is_empty() {
+                    "inconclusive".into()
+                } else {
+                    format!("inconclusive: {reason}")
+                }
+            }
+        };
+        if measured.violated == Some(true) && cell.example.is_none() {
+            cell.example = Some(out.join(LATEST).display().to_string());
+        } else if measured.folder.is_none() {
+            // Delete runs that are not needed as an example, to save disk space.
+            let _ = fs::remove_dir_all(out);
+        }
+        let summary = format!("{}, {}: {summary}", cell.setting, cell.faults);
+        cell.runs.push(measured);
+        summary
+    }
+}
+
+impl CompareJob {
+    fn to_args(
+        self,
+        options: &CompareOptions,
+        cells: &[ComparisonCell],
+        repetition: u32,
+    ) -> Vec<String> {
+        match self {
+            CompareJob::Cell(index) => {
+                let variant = &options.variants[index / options.faults.len()];
+                build_run_args(options, variant, &cells[index].faults, repetition)
+            }
+            CompareJob::Load(index, clients) => {
+                let mut args =
+                    build_run_args(options, &options.variants[index], "none", repetition);
+                let per_key = clients.min(CLIENTS_PER_KEY);
+                args.extend([
+                    format!("--clients={clients}"),
+                    format!("--clients-per-key={per_key}"),
+                    "--rate=0".into(),
+                ]);
+                args
+            }
+        }
+    }
+}
+
+impl CompareOptions {
+    /// Returns the longest default run time of any setting whose cluster file has `returns` or
+    /// `takes_over`, or 0. Settings that cannot be planned are reported later, when they run.
+    pub(crate) fn time_for_slow_stores_ms(&self) -> u64 {
+        let default_ms = |variant: &SettingVariant, faults: &String| {
+            let mut args = build_run_args(self, variant, faults, 0);
+            args.retain(|arg| !arg.starts_with("--time="));
+            let plan = plan_from_args(&args).ok().filter(|plan| !plan.schedule.is_empty())?;
+            plan.system.settings().recovery_times().map(|_| plan.timing.total_ms())
+        };
+        let variant_times =
+            |variant| self.faults.iter().filter_map(move |it| default_ms(variant, it));
+        self.variants.iter().flat_map(variant_times).max().unwrap_or(0)
+    }
+}
+
+/// Builds the `squall run` arguments. All settings of a repetition share a seed, and so get the
+/// same operations and faults.
+fn build_run_args(
+    options: &CompareOptions,
+    variant: &SettingVariant,
+    faults: &str,
+    repetition: u32,
+) -> Vec<String> {
+    let seed = derived_seed(options.seed, repetition.into());
+    let common = [
+        format!("--faults={faults}"),
+        format!("--time={}ms", options.time_ms),
+        format!("--seed={seed}"),
+    ];
+    // Default to the register workload, which the theory covers. A cluster file selects its own.
+    let selects_workload = |arg: &String| arg.starts_with("--workload") || is_cluster_file(arg);
+    let default_workload =
+        (!variant.args.iter().any(selects_workload)).then(|| "--workload=register".to_owned());
+    variant.args.iter().cloned().chain(default_workload).chain(common).collect()
+}
+
+impl ScalingSeries {
+    /// Returns the ranges of throughput and mean latency over the runs with this many clients.
+    pub(crate) fn ranges_for_clients(&self, clients: u32) -> Option<(MetricRange, MetricRange)> {
+        let range = |metric: fn(&ScalingPoint) -> f64| {
+            MetricRange::from_values(
+                self.points.iter().filter(|it| it.clients == clients).map(metric).collect(),
+            )
+        };
+        Some((range(|point| point.per_second)?, range(|point| point.mean_ms)?))
+    }
+
+    /// Returns the distinct client counts, ascending.
+    pub(crate) fn client_counts(&self) -> Vec<u32> {
+        let mut loads: Vec<u32> = self.points.iter().map(|point| point.clients).collect();
+        loads.sort_unstable();
+        loads.dedup();
+        loads
+    }
+}

@@ -1,0 +1,267 @@
+//! Recommends a setting that meets the guarantee in theory and had no violation. The fastest wins;
+//! if speeds do not differ significantly, the one that tolerates the most failures.
+
+use squall_checker::sorting::LightSort as _;
+
+use super::cell::{ComparisonCell, MetricRange};
+use crate::report::formatting::plural;
+
+/// What the store must promise.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
+pub(crate) enum RequiredGuarantee {
+    /// Every operation appears to take effect at one instant between its invocation and its
+    /// response
+    #[default]
+    Linearizable,
+    /// No read misses an acknowledged write, but reads need not be monotonic while a write is in
+    /// progress
+    FreshReads,
+}
+
+/// The recommended setting and the reason for it.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Recommendation {
+    /// Name of the recommended setting; `None` if no setting qualifies.
+    pub(crate) setting: Option<String>,
+    /// The justification, without a final full stop.
+    pub(crate) reason: String,
+    /// Number of violation-free runs that support the recommendation.
+    pub(crate) runs: u32,
+}
+
+impl RequiredGuarantee {
+    fn adjective(self) -> &'static str {
+        match self {
+            RequiredGuarantee::Linearizable => "linearizable",
+            RequiredGuarantee::FreshReads => "free of stale reads",
+        }
+    }
+
+    /// Returns whether the cell's setting meets the guarantee in theory; `None` if there is no
+    /// model.
+    fn holds_in_theory(self, cell: &ComparisonCell) -> Option<bool> {
+        match self {
+            RequiredGuarantee::Linearizable => cell.theory.linearizable,
+            RequiredGuarantee::FreshReads => cell.theory.fresh,
+        }
+    }
+
+    /// Returns whether a run in `cell` violated the guarantee.
+    fn is_refuted(self, cell: &ComparisonCell) -> bool {
+        let missed =
+            |run: &super::RunMeasurements| run.staleness.stale_reads + run.staleness.lost_writes;
+        match self {
+            RequiredGuarantee::Linearizable => cell.violation_counts().0 > 0,
+            RequiredGuarantee::FreshReads => cell.sum(missed) > 0,
+        }
+    }
+}
+
+impl Recommendation {
+    /// Picks the best setting among `cells` that meets `guarantee`.
+    pub(crate) fn from_cells(
+        cells: &[ComparisonCell],
+        guarantee: RequiredGuarantee,
+    ) -> Recommendation {
+        let name = guarantee.adjective();
+        let candidates = unrefuted_settings(cells, guarantee, Some(true));
+        let Some((_, least)) = candidates.first() else {
+            let why = summarise_without_theory(cells, guarantee).unwrap_or_else(|| {
+                format!(
+                    "no setting was shown to be {name}: each one is ruled out by theory, had a \
+                 violation, or had only inconclusive runs"
+                )
+            });
+            return Recommendation { setting: None, reason: why, runs: 0 };
+        };
+        // Among settings of similar speed, prefer the most fault-tolerant, then the fastest.
+        let tied = candidates
+            .iter()
+            .filter(|(_, cost)| !least.is_significantly_below(cost))
+            .map(|(name, _)| *name);
+        let best = tied.clone().rev().max_by_key(|setting| tolerated_failures(cells, setting));
+        let best = best.unwrap_or_default();
+        let others: Vec<&str> = tied.filter(|setting| *setting != best).collect();
+        let mut why = if candidates.len() == 1 {
+            format!("it is the only setting that is {name} in theory and had no violation")
+        } else if others.is_empty() {
+            format!(
+                "it is the fastest of the settings that are {name} in theory and had no violation"
+            )
+        } else {
+            let tolerated = plural(tolerated_failures(cells, best).0.into(), "node");
+            format!(
+                "it is {name} in theory, had no violation, and stays available with {tolerated} down. \
+                 There were too few runs to tell whether it is faster or slower than {}",
+                others.join("; ")
+            )
+        };
+        let inconclusive =
+            cells_for_setting(cells, best).filter(|cell| cell.violation_counts().1 == 0);
+        let inconclusive: Vec<&str> = inconclusive.map(|cell| cell.faults.as_str()).collect();
+        if !inconclusive.is_empty() {
+            why.push_str(&format!(
+                ". All runs of this setting were inconclusive under these faults: {}",
+                inconclusive.join("; ")
+            ));
+        }
+        let runs = cells_for_setting(cells, best).map(|cell| cell.violation_counts().1).sum();
+        Recommendation { setting: Some(best.to_owned()), reason: why, runs }
+    }
+}
+
+fn setting_names(cells: &[ComparisonCell]) -> Vec<&str> {
+    let mut settings: Vec<&str> = cells.iter().map(|cell| cell.setting.as_str()).collect();
+    settings.dedup();
+    settings
+}
+
+/// Summarises the runs of stores that have no theoretical model. Returns `None` if every such
+/// setting had a violation or only inconclusive runs.
+fn summarise_without_theory(
+    cells: &[ComparisonCell],
+    guarantee: RequiredGuarantee,
+) -> Option<String> {
+    let unrefuted: Vec<&str> = unrefuted_settings(cells, guarantee, None)
+        .into_iter()
+        .map(|(setting, _)| setting)
+        .collect();
+    let runs: u32 = unrefuted
+        .iter()
+        .flat_map(|it| cells_for_setting(cells, it))
+        .map(|it| it.violation_counts().1)
+        .sum();
+    let is_refuted =
+        |setting: &&str| cells_for_setting(cells, setting).any(|cell| guarantee.is_refuted(cell));
+    let refuted: Vec<&str> = setting_names(cells).into_iter().filter(is_refuted).collect();
+    let first = unrefuted.first()?;
+    let others: String = unrefuted[1..].iter().map(|other| format!("; {other}")).collect();
+    let broken = match refuted[..] {
+        [] => String::new(),
+        _ => format!(". These settings had violations: {}", refuted.join("; ")),
+    };
+    Some(format!(
+        "no violation in {} of {first}{others}{broken}. Squall has no theoretical model of this \
+         store, so only more runs can increase confidence",
+        plural(runs.into(), "run")
+    ))
+}
+
+/// Returns the settings without a violation whose prediction equals `holds_in_theory`, with their
+/// latencies, fastest first.
+fn unrefuted_settings(
+    cells: &[ComparisonCell],
+    guarantee: RequiredGuarantee,
+    by_theory: Option<bool>,
+) -> Vec<(&str, MetricRange)> {
+    let is_kept = |cell: &ComparisonCell| {
+        guarantee.holds_in_theory(cell) == by_theory && !guarantee.is_refuted(cell)
+    };
+    let mut sound: Vec<(&str, MetricRange)> = setting_names(cells)
+        .into_iter()
+        .filter(|setting| cells_for_setting(cells, setting).all(is_kept))
+        // A setting needs at least one conclusive run.
+        .filter(|setting| {
+            cells_for_setting(cells, setting).any(|cell| cell.violation_counts().1 > 0)
+        })
+        .filter_map(|setting| Some((setting, combined_latency(cells_for_setting(cells, setting))?)))
+        .collect();
+    sound.light_sort_by(|one, other| one.1.median.total_cmp(&other.1.median));
+    sound
+}
+
+/// Returns how many nodes may fail with both reads and writes available, and with at least one of
+/// them.
+fn tolerated_failures(cells: &[ComparisonCell], setting: &str) -> (u32, u32) {
+    let theory = cells_for_setting(cells, setting).next().map(|cell| cell.theory);
+    theory.map_or((0, 0), |theory| {
+        let (reads, writes) = (theory.reads_survive, theory.writes_survive);
+        (reads.min(writes), reads.max(writes))
+    })
+}
+
+/// Returns the cells of `setting`, one per fault profile.
+fn cells_for_setting<'a>(
+    cells: &'a [ComparisonCell],
+    setting: &'a str,
+) -> impl Iterator<Item = &'a ComparisonCell> {
+    cells.iter().filter(move |cell| cell.setting == setting)
+}
+
+/// Returns the range of read p50 plus write p50 over all runs in `cells`.
+fn combined_latency<'a>(cells: impl Iterator<Item = &'a ComparisonCell>) -> Option<MetricRange> {
+    let runs = cells.flat_map(|cell| &cell.runs);
+    MetricRange::from_values(
+        runs.filter_map(|run| Some(run.read?.p50_ms + run.write?.p50_ms)).collect(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::campaign::compare::samples::{sample_cell, sample_run};
+
+    #[test]
+    fn only_what_theory_allows_and_no_run_refuted_is_recommended() {
+        let runs = |violated, p50_ms: f64| {
+            (0..4)
+                .map(|more| sample_run(Some(violated), p50_ms + f64::from(more) / 100.0))
+                .collect()
+        };
+        let fast = sample_cell("R=1 W=1", false, runs(false, 0.5));
+        let sound = sample_cell("R=2 W=2", true, runs(false, 1.0));
+        let slow = sample_cell("R=1 W=3", true, runs(false, 4.0));
+        let refuted = sample_cell("R=3 W=2", true, runs(true, 0.7));
+        let choice = |cells: &[&ComparisonCell]| {
+            let cells: Vec<ComparisonCell> = cells.iter().map(|cell| (*cell).clone()).collect();
+            Recommendation::from_cells(&cells, RequiredGuarantee::Linearizable)
+        };
+        let all = choice(&[&fast, &sound, &slow, &refuted]);
+        assert_eq!((all.setting.as_deref(), all.runs), (Some("R=2 W=2"), 4));
+        assert!(all.reason.contains("fastest"), "{all:?}");
+        assert!(choice(&[&fast, &sound]).reason.contains("the only setting"));
+        let mut alike = sample_cell("R=1 W=3", true, runs(false, 0.99));
+        alike.theory.writes_survive = 0;
+        let chosen = choice(&[&alike, &sound]);
+        assert_eq!(chosen.setting.as_deref(), Some("R=2 W=2"), "it serves with a node away");
+        assert!(chosen.reason.ends_with("faster or slower than R=1 W=3"), "{chosen:?}");
+        assert_eq!(choice(&[&fast, &refuted]).setting, None);
+    }
+
+    #[test]
+    fn a_store_without_a_model_gets_a_summary_of_its_runs() {
+        let cell = |setting, violated| {
+            let mut cell = sample_cell(
+                setting,
+                true,
+                vec![sample_run(violated, 1.0), sample_run(Some(false), 1.0)],
+            );
+            cell.theory.linearizable = None;
+            cell
+        };
+        let of = |cells: &[ComparisonCell]| {
+            Recommendation::from_cells(cells, RequiredGuarantee::Linearizable)
+        };
+        let mixed = of(&[cell("new", Some(false)), cell("old", Some(true))]);
+        assert_eq!(mixed.setting, None, "runs alone recommend nothing");
+        assert!(
+            mixed
+                .reason
+                .starts_with("no violation in 2 runs of new. These settings had violations: old."),
+            "{mixed:?}"
+        );
+        let all_broken = of(&[cell("old", Some(true))]);
+        assert!(all_broken.reason.starts_with("no setting was shown"), "{all_broken:?}");
+    }
+
+    #[test]
+    fn a_weaker_guarantee_admits_more_settings() {
+        let mut fresh =
+            sample_cell("R=2 W=2 no write-back", true, vec![sample_run(Some(true), 0.9)]);
+        fresh.theory.linearizable = Some(false);
+        fresh.runs[0].staleness.stale_reads = 0;
+        let cells = [fresh, sample_cell("R=2 W=2", true, vec![sample_run(Some(false), 1.0)])];
+        let choice = Recommendation::from_cells(&cells, RequiredGuarantee::FreshReads);
+        assert_eq!(choice.setting.as_deref(), Some("R=2 W=2 no write-back"));
+    }
+}

@@ -1,0 +1,114 @@
+//! Draws a heat map of the violation rate for each R and W, labelled with latencies. A border marks
+//! the settings that are linearizable in theory.
+
+use maud::{Markup, html};
+
+use super::{format_median_ms, format_number, format_percent};
+use crate::campaign::compare::{ComparisonCell, MetricRange};
+use crate::report::svg::{SvgDrawing, coord, line, text};
+
+const WIDTH: f64 = 170.0;
+const HEIGHT: f64 = 84.0;
+const LEFT: f64 = 70.0;
+const TOP: f64 = 44.0;
+/// Maximum opacity of a tile, low enough for its text to stay readable.
+const OPACITY_MAX: f64 = 0.45;
+
+/// Draws one titled heat map for each combination of N and write-back in `cells`.
+pub(super) fn draw_heat_maps(cells: &[ComparisonCell]) -> Vec<(String, SvgDrawing)> {
+    let mut keys: Vec<(u32, bool)> = cells.iter().filter_map(heat_map_key).collect();
+    keys.sort_unstable();
+    keys.dedup();
+    let draw = |key: &(u32, bool)| {
+        let matching: Vec<&ComparisonCell> =
+            cells.iter().filter(|cell| heat_map_key(cell) == Some(*key)).collect();
+        let (replicas, write_back) = key;
+        let name = format!(
+            "N={replicas}, {} write-back: runs with a violation",
+            if *write_back { "with" } else { "without" }
+        );
+        (name.clone(), draw_heat_map(name, &matching, *replicas))
+    };
+    keys.iter().map(draw).collect()
+}
+
+/// Returns the cell's N and whether reads write back; `None` if it is not a quorum store.
+fn heat_map_key(cell: &ComparisonCell) -> Option<(u32, bool)> {
+    Some((cell.theory.waits.replicas, cell.theory.write_back?))
+}
+
+fn draw_heat_map(name: String, cells: &[&ComparisonCell], replicas: u32) -> SvgDrawing {
+    let x = |w: u32| LEFT + f64::from(w - 1) * WIDTH;
+    let y = |r: u32| TOP + f64::from(r - 1) * HEIGHT;
+    let cells_at = |r: u32, w: u32| -> Vec<&ComparisonCell> {
+        let matches =
+            |cell: &&&ComparisonCell| (cell.theory.waits.read, cell.theory.waits.write) == (r, w);
+        cells.iter().filter(matches).copied().collect()
+    };
+    let is_linearizable =
+        |r: u32, w: u32| cells_at(r, w).first().map(|cell| cell.theory.linearizable == Some(true));
+    let marks = html! {
+        @for w in 1..=replicas {
+            (text(x(w) + WIDTH / 2.0, TOP - 14.0, "middle", "small", &format!("W={w}")))
+        }
+        @for r in 1..=replicas {
+            (text(LEFT - 12.0, y(r) + HEIGHT / 2.0, "end", "small", &format!("R={r}")))
+            @for w in 1..=replicas { (draw_tile(&cells_at(r, w), x(w), y(r))) }
+        }
+        @for r in 1..=replicas {
+            @for w in 1..=replicas {
+                @if w < replicas && are_known_and_different(is_linearizable(r, w), is_linearizable(r, w + 1)) {
+                    (line(x(w + 1), y(r), x(w + 1), y(r) + HEIGHT, "border"))
+                }
+                @if r < replicas && are_known_and_different(is_linearizable(r, w), is_linearizable(r + 1, w)) {
+                    (line(x(w), y(r + 1), x(w) + WIDTH, y(r + 1), "border"))
+                }
+            }
+        }
+    };
+    let size = f64::from(replicas);
+    SvgDrawing {
+        width: LEFT + size * WIDTH + 10.0,
+        height: TOP + size * HEIGHT + 10.0,
+        name,
+        elements: marks,
+    }
+}
+
+fn are_known_and_different(one: Option<bool>, other: Option<bool>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one != other)
+}
+
+/// Draws the tile of one R and W, combining all fault profiles.
+fn draw_tile(cells: &[&ComparisonCell], x: f64, y: f64) -> Markup {
+    let (n_violations, n_runs) = cells.iter().fold((0, 0), |(n_violations, n_runs), cell| {
+        let (more_violations, more) = cell.violation_counts();
+        (n_violations + more_violations, n_runs + more)
+    });
+    if n_runs == 0 {
+        return html! {};
+    }
+    let share = f64::from(n_violations) / f64::from(n_runs);
+    let p99 = |metric: fn(&crate::campaign::compare::RunMeasurements) -> Option<f64>| {
+        let runs = cells.iter().flat_map(|cell| &cell.runs);
+        format_median_ms(MetricRange::from_values(runs.filter_map(metric).collect()))
+    };
+    let latency = format!(
+        "p99 {} / {} ms",
+        p99(|run| run.read.map(|it| it.p99_ms)),
+        p99(|run| run.write.map(|it| it.p99_ms))
+    );
+    let middle = x + WIDTH / 2.0;
+    let runs = format!("{n_violations} of {n_runs} runs");
+    html! {
+        rect x=(coord(x + 2.0)) y=(coord(y + 2.0)) width=(coord(WIDTH - 4.0)) height=(coord(HEIGHT - 4.0)) class="heat"
+            fill-opacity=(format_opacity((share * OPACITY_MAX).max(0.03))) {}
+        (text(middle, y + 32.0, "middle", "large", &format_percent(Some(share), 0)))
+        (text(middle, y + 50.0, "middle", "label", &runs))
+        (text(middle, y + 68.0, "middle", "label", &latency))
+    }
+}
+
+fn format_opacity(opacity: f64) -> String {
+    format_number(Some(opacity * 100.0)) + "%"
+}

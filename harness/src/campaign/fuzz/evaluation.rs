@@ -1,0 +1,402 @@
+//! Combines the records of a campaign's shards into failure groups, statistics and a verdict.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use squall_checker::sorting::{self, LightSort as _};
+use squall_checker::verdict::Verdict;
+
+use super::batch::{BatchPurpose, BatchRecord};
+use super::groups::{FailureGroup, group_failures};
+use super::known::KnownFailure;
+use super::shrink_record::ShrinkRecord;
+use super::store::CampaignManifest;
+use super::systems::{SystemRuns, tally_by_release};
+use super::{RunPurpose, RunRecord};
+use crate::report::RunCard;
+use crate::report::formatting::plural;
+use crate::results::RunDirectory;
+use crate::results::group::normalized;
+
+/// Maximum percentage of inconclusive runs before the campaign's verdict becomes unknown.
+const INCONCLUSIVE_PERCENT_MAX: usize = 1;
+
+/// The verdict, failure groups and statistics of a fuzzing campaign.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub(crate) struct CampaignResult {
+    pub(crate) squall_fuzz: u32,
+    pub(crate) version: String,
+    pub(crate) seed: u64,
+    pub(crate) verdict: Verdict,
+    /// The reason why the campaign is not valid, apart from any violations.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reason: Option<String>,
+    pub(crate) groups: Vec<FailureGroup>,
+    pub(crate) systems: Vec<SystemRuns>,
+    /// Number of inconclusive runs, by reason.
+    pub(crate) undecided: BTreeMap<String, u32>,
+    /// The 1-based attempt in which the canary was detected; `None` if it never was.
+    pub(crate) canary_found_in: Option<u32>,
+    pub(crate) missing_shards: Vec<u32>,
+    /// Unresolved failures from earlier campaigns that did not recur in this one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) not_seen: Vec<UnresolvedFailure>,
+}
+
+/// A known failure that did not recur in this campaign but is not confirmed as fixed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct UnresolvedFailure {
+    #[serde(flatten)]
+    pub(crate) known: KnownFailure,
+    /// Number of further clean runs needed to confirm the fix.
+    pub(crate) to_go: u32,
+    /// The reason why this campaign added no clean runs, if it added none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) why: Option<String>,
+}
+
+impl CampaignResult {
+    /// Evaluates the records and batches of the given shards. `expected` overrides the shard count.
+    pub(crate) fn from_records<'a>(
+        manifests: &[CampaignManifest],
+        (records, batches): (
+            impl IntoIterator<Item = &'a RunRecord>,
+            impl IntoIterator<Item = &'a BatchRecord>,
+        ),
+        expected: Option<u32>,
+    ) -> CampaignResult {
+        let records = drop_retried_runs(records.into_iter());
+        let batches: Vec<&BatchRecord> = batches.into_iter().collect();
+        let first = manifests.first();
+        let version = first.map_or_else(String::new, |manifest| manifest.version.clone());
+        let groups = group_failures(&records, &batches);
+        let systems = tally_by_release(&records, search_batches(&batches), &version);
+        let canary_found_in = canary_attempt(&records, &batches);
+        let missing_shards = find_missing_shards(manifests, expected);
+        let inconclusive = count_inconclusive(&records, &batches);
+        let reason = inconclusive_reason(&systems, canary_found_in, &missing_shards, &inconclusive);
+        let verdict = match (&reason, groups.is_empty()) {
+            (_, false) => Verdict::Invalid,
+            (Some(_), true) => Verdict::Unknown,
+            (None, true) => Verdict::Valid,
+        };
+        CampaignResult {
+            squall_fuzz: 1,
+            version,
+            seed: first.map_or(0, |manifest| manifest.seed),
+            verdict,
+            reason,
+            groups,
+            systems,
+            undecided: inconclusive,
+            canary_found_in,
+            missing_shards,
+            not_seen: Vec::new(),
+        }
+    }
+}
+
+impl CampaignResult {
+    /// Accounts for the failures of earlier campaigns. While one is unresolved, the verdict is at
+    /// best unknown, because the bug may still exist.
+    pub(crate) fn with_known_failures<'a>(
+        mut self,
+        known: Vec<KnownFailure>,
+        records: impl Iterator<Item = &'a RunRecord> + Clone,
+    ) -> CampaignResult {
+        let is_seen =
+            |known: &KnownFailure| self.groups.iter().any(|group| known.matches_group(&group.name));
+        let unresolved = known.into_iter().filter(|known| !is_seen(known)).filter_map(|known| {
+            let (known, why) = known.with_clean_runs(records.clone());
+            let to_go = known.clean_runs_remaining();
+            (to_go > 0).then_some(UnresolvedFailure { known, to_go, why })
+        });
+        self.not_seen = unresolved.collect();
+        let to_go: u32 = self.not_seen.iter().map(|it| it.to_go).sum();
+        if to_go > 0 {
+            let failures = plural(self.not_seen.len() as u64, "known failure");
+            let runs = plural(to_go.into(), "clean run");
+            self.reason = Some(format!(
+                "{failures} did not recur in this campaign, but Squall needs another {runs} to \
+                 confirm a fix"
+            ));
+            self.verdict = self.verdict.max(Verdict::Unknown);
+        }
+        self
+    }
+
+    /// Fills in missing summaries from the kept run directories, for records of older releases.
+    pub(crate) fn with_summaries(mut self) -> CampaignResult {
+        for group in self.groups.iter_mut().filter(|group| group.sentence.is_none()) {
+            let run = group.folder.as_ref().map(RunDirectory::from_path);
+            group.sentence =
+                run.and_then(|run| RunCard::from_run_dir(&run)).map(|card| card.sentence);
+        }
+        self
+    }
+
+    /// Marks each group as new or known, and sorts the new ones first. `is_known` returns whether
+    /// an earlier campaign found a group of that name.
+    pub(crate) fn with_new_failures_marked(
+        mut self,
+        is_known: impl Fn(&str) -> bool,
+    ) -> CampaignResult {
+        for group in &mut self.groups {
+            group.is_new = Some(!is_known(&group.name));
+        }
+        self.groups.light_sort_by_key(|group| group.is_new != Some(true));
+        self
+    }
+
+    /// Lowers the verdict to at best unknown if any record is unreadable, because it may have been
+    /// a violation.
+    pub(crate) fn with_damaged_lines(mut self, locations: &[String]) -> CampaignResult {
+        if let Some(first) = locations.first() {
+            let others = locations.len() - 1;
+            let more = if others > 0 { format!(", and {others} more") } else { String::new() };
+            self.reason = Some(format!("cannot read {first}{more}"));
+            self.verdict = self.verdict.max(Verdict::Unknown);
+        }
+        self
+    }
+
+    /// Attaches the shrink results. `is_complete` says whether the campaign ran to its end.
+    pub(crate) fn with_shrinks(
+        mut self,
+        shrinks: &[ShrinkRecord],
+        is_complete: bool,
+    ) -> CampaignResult {
+        super::regroup::apply_shrink_results(&mut self.groups, shrinks, is_complete);
+        self
+    }
+}
+
+/// Drops the inconclusive search runs that were retried, and keeps all other records.
+fn drop_retried_runs<'a>(records: impl Iterator<Item = &'a RunRecord>) -> Vec<&'a RunRecord> {
+    let records: Vec<&RunRecord> = records.collect();
+    let second =
+        records.iter().filter(|record| record.why == RunPurpose::Search && record.attempt > 0);
+    let second: BTreeSet<u64> = sorting::collect_set(second.map(|record| record.number));
+    let counts = |record: &&RunRecord| {
+        record.why != RunPurpose::Search || record.attempt > 0 || !second.contains(&record.number)
+    };
+    records.into_iter().filter(counts).collect()
+}
+
+fn search_batches<'a>(batches: &[&'a BatchRecord]) -> impl Iterator<Item = &'a BatchRecord> {
+    batches.iter().copied().filter(|batch| batch.task == BatchPurpose::Search)
+}
+
+/// Counts inconclusive runs by verdict and reason. Reasons that differ only in numbers and names
+/// are merged under the first one.
+fn count_inconclusive(records: &[&RunRecord], batches: &[&BatchRecord]) -> BTreeMap<String, u32> {
+    let mut undecided = BTreeMap::new();
+    let mut firsts: BTreeMap<String, &str> = BTreeMap::new();
+    let found =
+        records.iter().filter(|record| record.why.yields_findings() && record.is_inconclusive());
+    for record in found {
+        let verdict = record.verdict.map_or_else(|| "no verdict".into(), |it| it.to_string());
+        let first = firsts.entry(normalized(&record.message)).or_insert(&record.message);
+        *undecided.entry(format!("{verdict}: {first}")).or_default() += 1;
+    }
+    for batch in search_batches(batches) {
+        for (why, runs) in batch.systems.values().flat_map(|counts| &counts.undecided) {
+            *undecided.entry(format!("simulated, {why}")).or_default() += runs;
+        }
+        if let Some(command) = &batch.died_in {
+            *undecided.entry(format!("simulated, no verdict: {command}")).or_default() += 1;
+        }
+    }
+    undecided
+}
+
+/// Returns the 1-based attempt in which the canary was first detected.
+fn canary_attempt(records: &[&RunRecord], batches: &[&BatchRecord]) -> Option<u32> {
+    let real = records.iter().filter(|record| {
+        record.why == RunPurpose::Canary && record.verdict == Some(Verdict::Invalid)
+    });
+    let real = real.map(|record| record.number);
+    let simulated = batches.iter().filter(|batch| batch.task == BatchPurpose::Canary);
+    let simulated = simulated
+        .flat_map(|batch| batch.hits.iter().map(|hit| hit.number % super::batch::BATCH_SIZE));
+    real.chain(simulated).min().and_then(|number| u32::try_from(number + 1).ok())
+}
+
+fn find_missing_shards(manifests: &[CampaignManifest], expected: Option<u32>) -> Vec<u32> {
+    let here: BTreeSet<u32> = sorting::collect_set(
+        manifests.iter().filter(|manifest| manifest.complete).map(|manifest| manifest.shard),
+    );
+    let n_shards = expected.or_else(|| manifests.first().map(|manifest| manifest.of)).unwrap_or(1);
+    (0..n_shards).filter(|k| !here.contains(k)).collect()
+}
+
+/// Returns the reason why a campaign cannot be valid even without a violation, if there is one.
+fn inconclusive_reason(
+    systems: &[SystemRuns],
+    canary: Option<u32>,
+    missing: &[u32],
+    undecided_by_reason: &BTreeMap<String, u32>,
+) -> Option<String> {
+    if !missing.is_empty() {
+        let shards: Vec<String> = missing.iter().map(ToString::to_string).collect();
+        return Some(format!("these shards are missing or incomplete: {}", shards.join(", ")));
+    }
+    // Count the tiers separately, so that many simulated runs cannot mask inconclusive real ones.
+    let tally = |simulated: bool| {
+        let tier = || systems.iter().filter(move |runs| runs.simulated == simulated);
+        let undecided: usize = tier().map(|runs| runs.undecided as usize).sum();
+        (undecided, tier().map(|runs| runs.total() as usize).sum::<usize>())
+    };
+    let tiers = [tally(false), tally(true)];
+    if tiers.iter().all(|(undecided, all)| undecided == all) {
+        let most = undecided_by_reason.iter().max_by_key(|(_, runs)| **runs);
+        let why = most.map(|(why, _)| format!(": {why}")).unwrap_or_default();
+        return Some(format!("all runs were inconclusive{why}"));
+    }
+    if canary.is_none() {
+        return Some(
+            "the campaign did not detect the canary (a deliberately broken configuration)".into(),
+        );
+    }
+    let is_too_much =
+        |(undecided, all): &&(usize, usize)| undecided * 100 > all * INCONCLUSIVE_PERCENT_MAX;
+    let (undecided, all) = tiers.iter().find(is_too_much)?;
+    Some(format!("{undecided} of {all} runs were inconclusive"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::store::tests::{sample_manifest, sample_record};
+    use super::*;
+
+    fn complete_shard(shard: u32, of: u32) -> CampaignManifest {
+        CampaignManifest { complete: true, ..sample_manifest(shard, of) }
+    }
+
+    fn canary_record(verdict: Verdict) -> RunRecord {
+        RunRecord { why: RunPurpose::Canary, ..sample_record(0, verdict) }
+    }
+
+    fn evaluate(runs: &[RunRecord]) -> CampaignResult {
+        CampaignResult::from_records(&[complete_shard(0, 1)], (runs, &[]), None)
+    }
+
+    #[test]
+    fn the_verdict_depends_on_the_runs_and_the_canary() {
+        let mut runs: Vec<RunRecord> = (0..100).map(|k| sample_record(k, Verdict::Valid)).collect();
+        let without = evaluate(&runs);
+        assert_eq!(without.verdict, Verdict::Unknown, "{:?}", without.reason);
+        runs.push(canary_record(Verdict::Invalid));
+        runs.push(sample_record(100, Verdict::Vacuous));
+        let valid = evaluate(&runs);
+        assert_eq!((valid.verdict, valid.canary_found_in), (Verdict::Valid, Some(1)));
+        assert!(valid.groups.is_empty(), "the canary is not a finding");
+        assert!((valid.systems[0].rate_at_most - 0.03).abs() < 0.001, "{:?}", valid.systems);
+        runs.push(sample_record(101, Verdict::Vacuous));
+        assert_eq!(evaluate(&runs).verdict, Verdict::Unknown, "that is more than 1 %");
+        runs.push(sample_record(120, Verdict::Invalid));
+        let broken = evaluate(&runs);
+        assert_eq!((broken.verdict, broken.groups.len()), (Verdict::Invalid, 1));
+        assert_eq!(broken.groups[0].command, "squall run raft --seed=120");
+    }
+
+    #[test]
+    fn a_campaign_with_an_unresolved_known_failure_is_not_valid() {
+        let good = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
+        let known = |name: &str, clean| KnownFailure {
+            name: name.into(),
+            hits: 1,
+            runs: 5,
+            clean,
+            ..KnownFailure::default()
+        };
+        let with = |runs: &[RunRecord], clean| {
+            evaluate(runs).with_known_failures(vec![known("raft: rule", clean)], runs.iter())
+        };
+        let result = with(&good, 0);
+        assert_eq!(result.verdict, Verdict::Unknown);
+        assert_eq!(
+            result.reason.unwrap(),
+            "1 known failure did not recur in this campaign, but Squall needs another 82 clean \
+             runs to confirm a fix"
+        );
+        assert_eq!(with(&good, 81).not_seen[0].to_go, 1);
+        assert_eq!(with(&good, 82).verdict, Verdict::Valid, "it is settled");
+        let hash = crate::results::coverage::short_hash("raft: rule");
+        let replay = |verdict| RunRecord {
+            why: RunPurpose::Corpus,
+            words: vec![format!("--plan=corpus/failed-{hash}-0.json")],
+            ..sample_record(5, verdict)
+        };
+        let runs = [&good[..], &[replay(Verdict::Valid), replay(Verdict::Vacuous)]].concat();
+        assert_eq!(with(&runs, 0).not_seen[0].to_go, 81, "what proved nothing does not count");
+        let bad = [sample_record(0, Verdict::Invalid), canary_record(Verdict::Invalid)];
+        assert_eq!(with(&bad, 0).verdict, Verdict::Invalid);
+        assert!(with(&bad, 0).not_seen.is_empty(), "it was seen");
+        // A corpus from an older version identifies a failure only by the hash of its group.
+        for (name, n_open) in [(hash.as_str(), 0), ("0123456789abcdef", 1)] {
+            let result = evaluate(&bad).with_known_failures(vec![known(name, 0)], bad.iter());
+            assert_eq!(result.not_seen.len(), n_open, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_line_that_cannot_be_read_may_have_been_a_violation() {
+        let good = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
+        let bad = [sample_record(0, Verdict::Invalid), canary_record(Verdict::Invalid)];
+        let place = ["part-0/runs.jsonl, line 7".to_owned()];
+        assert_eq!(evaluate(&good).with_damaged_lines(&[]).verdict, Verdict::Valid);
+        let unknown = evaluate(&good).with_damaged_lines(&place);
+        assert_eq!(unknown.verdict, Verdict::Unknown);
+        assert_eq!(unknown.reason.unwrap(), "cannot read part-0/runs.jsonl, line 7");
+        assert_eq!(evaluate(&bad).with_damaged_lines(&place).verdict, Verdict::Invalid);
+    }
+
+    #[test]
+    fn a_retry_replaces_an_inconclusive_run() {
+        let again = RunRecord { attempt: 1, ..sample_record(0, Verdict::Valid) };
+        let runs = [sample_record(0, Verdict::Unknown), again, canary_record(Verdict::Invalid)];
+        let result = evaluate(&runs);
+        assert_eq!((result.verdict, result.systems[0].total()), (Verdict::Valid, 1));
+        assert!(result.undecided.is_empty());
+    }
+
+    #[test]
+    fn guided_and_corpus_runs_count_as_failures_but_not_in_rates() {
+        let chosen = RunRecord { guided: true, ..sample_record(2, Verdict::Invalid) };
+        let kept = RunRecord { why: RunPurpose::Corpus, ..sample_record(3, Verdict::Invalid) };
+        let runs =
+            [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid), chosen, kept];
+        let result = evaluate(&runs);
+        assert_eq!(result.verdict, Verdict::Invalid);
+        assert_eq!((result.systems[0].valid, result.systems[0].invalid), (1, 0));
+        assert_eq!(result.groups[0].hits, 2);
+    }
+
+    #[test]
+    fn each_release_has_a_bound_of_its_own() {
+        let of = |number, release: &str| RunRecord {
+            release: release.into(),
+            ..sample_record(number, Verdict::Valid)
+        };
+        let runs = [of(0, "etcd 3.4.1"), of(1, "etcd 3.5.0"), of(2, "etcd 3.5.0")];
+        let bounds: Vec<(String, u32)> =
+            evaluate(&runs).systems.into_iter().map(|runs| (runs.release, runs.valid)).collect();
+        assert_eq!(bounds, [("etcd 3.4.1".to_owned(), 1), ("etcd 3.5.0".to_owned(), 2)]);
+    }
+
+    #[test]
+    fn a_missing_or_incomplete_shard_makes_the_verdict_unknown() {
+        let runs = [sample_record(0, Verdict::Valid), canary_record(Verdict::Invalid)];
+        let of = |manifests: &[CampaignManifest]| {
+            CampaignResult::from_records(manifests, (&runs, &[]), Some(2))
+        };
+        assert_eq!(of(&[complete_shard(0, 2), complete_shard(1, 2)]).verdict, Verdict::Valid);
+        for manifests in
+            [vec![complete_shard(0, 2)], vec![complete_shard(0, 2), sample_manifest(1, 2)]]
+        {
+            let result = of(&manifests);
+            assert_eq!((result.verdict, result.missing_shards), (Verdict::Unknown, vec![1]));
+        }
+    }
+}

@@ -1,0 +1,488 @@
+//! Executes a campaign's jobs as concurrent child processes until the time or run budget is spent.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use squall_checker::history::History;
+use squall_checker::history::mark::HistoryHeader;
+
+use super::batch::{BatchId, BatchRecord};
+use super::corpus::Corpus;
+use super::record::{RunId, RunPurpose, RunRecord};
+use super::scheduler::{ActiveJobs, FuzzJob, JobScheduler};
+use super::shrink_record::ShrinkRecord;
+use super::store::CampaignStore;
+use crate::campaign::{ChildRun, ChildRunSpec, ExitedRun, RunPool, read_batch_outcomes};
+use crate::options::plan::is_cluster_file;
+use crate::report::{RunCard, stdout};
+use crate::results::coverage::{self, RunCoverage};
+use crate::results::group;
+use crate::results::saved_verdict::{SavedVerdict, read_last_error};
+use crate::results::{self, LATEST};
+use crate::systems::cluster_file::ClusterFileSettings;
+
+/// Time without output after which a batch of simulated runs counts as hung.
+const SIMULATOR_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Maximum duration of a simulated batch in a campaign that also has real runs, so that those still
+/// get their turn on a loaded machine.
+const BATCH_DURATION_MAX: Duration = Duration::from_secs(20);
+
+/// A batch may take at most the campaign's time budget divided by this number.
+const BATCH_BUDGET_DIVISOR: u32 = 20;
+
+/// The campaign is abandoned if this many runs all exit early without a verdict.
+const EARLY_EXITS_MAX: usize = 10;
+
+/// The campaign is abandoned if this many runs all fail because the nodes never become ready.
+const FAILED_STARTS_MAX: usize = 4;
+
+/// Prefix of the message of a run whose nodes never became ready. The program's last output
+/// follows.
+const START_FAILURE_PREFIX: &str = "the program did not start: ";
+
+/// A run that ends without a verdict in less than this time counts as an early exit.
+const EARLY_EXIT_MS: u64 = 5_000;
+
+/// Interval between progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The state of a running campaign: its scheduler, store and child processes.
+pub(super) struct CampaignExecutor<'a> {
+    scheduler: JobScheduler<'a>,
+    store: CampaignStore,
+    began: Instant,
+    next_progress_at: Duration,
+    /// Whether only search batches remain, which would otherwise continue indefinitely.
+    is_ending: bool,
+}
+
+impl<'a> CampaignExecutor<'a> {
+    pub(super) fn new(scheduler: JobScheduler<'a>, store: CampaignStore) -> CampaignExecutor<'a> {
+        CampaignExecutor {
+            scheduler,
+            store,
+            began: Instant::now(),
+            next_progress_at: PROGRESS_INTERVAL,
+            is_ending: false,
+        }
+    }
+
+    pub(super) fn into_store(self) -> CampaignStore {
+        self.store
+    }
+
+    /// Runs the campaign to its end. Returns whether the user interrupted it.
+    pub(super) fn run(&mut self) -> Result<bool> {
+        let mut pool = RunPool::new()?;
+        loop {
+            while pool.len() < self.scheduler.options.jobs
+                && let Some(job) = self.next_job(&pool)?
+            {
+                self.start_job(&mut pool, job)?;
+            }
+            if pool.len() == 0 {
+                return Ok(false);
+            }
+            // A free slot means that the scheduler has no other job to start.
+            self.is_ending = !self.scheduler.tuning.simulated
+                && pool.len() < self.scheduler.options.jobs
+                && pool.labels().all(FuzzJob::is_search_batch);
+            if pool.signals().wait()? > 0 {
+                self.stop_all(&mut pool)?;
+                return Ok(true);
+            }
+            self.reap_jobs(&mut pool)?;
+            if let Some(reason) = self.startup_failure() {
+                stdout::print_note(&format!(
+                    "stopping the campaign, because none of its first runs could start: {reason}"
+                ));
+                pool.shut_down();
+                return Ok(false);
+            }
+            self.report_progress();
+        }
+    }
+
+    /// Returns whether the campaign has stopped starting new search runs.
+    fn is_winding_down(&self) -> bool {
+        let budget = self.scheduler.options.budget;
+        self.is_ending || budget.is_some_and(|budget| self.began.elapsed() >= budget)
+    }
+
+    fn next_job(&self, pool: &RunPool<FuzzJob>) -> Result<Option<FuzzJob>> {
+        let mut active = ActiveJobs::default();
+        for job in pool.labels() {
+            match job {
+                FuzzJob::Run { id, .. } => active.runs.push(*id),
+                FuzzJob::Batch { id, .. } => active.batches.push(*id),
+                FuzzJob::Shrink { .. } => active.is_shrinking = true,
+            }
+        }
+        let budget = self.scheduler.options.budget;
+        active.time_left = budget.map(|budget| budget.saturating_sub(self.began.elapsed()));
+        self.scheduler.next_job(&self.store, &active, self.is_winding_down())
+    }
+
+    fn start_job(&mut self, pool: &mut RunPool<FuzzJob>, job: FuzzJob) -> Result<()> {
+        let out = match &job {
+            FuzzJob::Run { id, .. } => self.store.run_scratch_dir(*id),
+            FuzzJob::Batch { id, .. } => self.store.batch_scratch_dir(*id),
+            FuzzJob::Shrink { .. } => self.store.shrink_scratch_dir(),
+        };
+        fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
+        let child = match &job {
+            FuzzJob::Shrink { shrink, limit } => match shrink.spawn(&self.store, *limit) {
+                Ok(child) => child,
+                Err(error) => return self.store.record_shrink(shrink.with_error(&error)),
+            },
+            FuzzJob::Batch { run_args: args, .. } => ChildRun::spawn_simulator(&out, args)?,
+            FuzzJob::Run { args, .. } => {
+                let args = args.iter().map(Into::into).collect();
+                return pool.start(job, out, ChildRunSpec { args, ..ChildRunSpec::default() });
+            }
+        };
+        pool.adopt(job, out, child);
+        Ok(())
+    }
+
+    /// Sends SIGTERM to all children and waits for them; a second signal or a timeout kills them.
+    /// Unfinished runs are repeated when the campaign resumes.
+    fn stop_all(&mut self, pool: &mut RunPool<FuzzJob>) -> Result<()> {
+        stdout::print_note("stopping the runs in progress; press ctrl-C again to exit immediately");
+        pool.interrupt();
+        while pool.len() > 0 {
+            match pool.try_next()? {
+                Some(run) => self.save_interrupted_job(run)?,
+                None => pool.handle_signals()?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves the progress of an interrupted shrink job. Other interrupted jobs are discarded.
+    fn save_interrupted_job(&mut self, run: ExitedRun<FuzzJob>) -> Result<()> {
+        match run.tag {
+            FuzzJob::Shrink { shrink, .. } => self.record_shrink(*shrink, run.elapsed, true),
+            _ => Ok(()),
+        }
+    }
+
+    fn record_shrink(
+        &mut self,
+        shrink: ShrinkRecord,
+        took: Duration,
+        was_interrupted: bool,
+    ) -> Result<()> {
+        let shrink = shrink.record_exit(&self.store, took, was_interrupted);
+        let seen = shrink.clone().with_paths_under(self.store.root());
+        match (&seen.small, seen.explain_early_stop()) {
+            (Some(minimised), _) => {
+                print_with_command(&format!("minimized: {}", minimised.size), &minimised.command);
+                seen.write_summary_to_run(minimised);
+            }
+            (None, Some(reason)) => print_with_command(&reason, &shrink.command),
+            (None, None) => {}
+        }
+        self.store.record_shrink(shrink)
+    }
+
+    /// Records the jobs that have finished, and kills those that hang or are out of time.
+    fn reap_jobs(&mut self, pool: &mut RunPool<FuzzJob>) -> Result<()> {
+        pool.kill_hung_runs()?;
+        let longest_run = pool.longest_limit();
+        pool.kill_if(|job, elapsed| {
+            self.is_hung(job, elapsed, longest_run) || self.is_batch_expired(job, elapsed)
+        });
+        while let Some(run) = pool.try_next()? {
+            // A batch that is cut short still counts with the runs that it finished.
+            let is_expired = self.is_batch_expired(&run.tag, run.elapsed);
+            let took_ms = u64::try_from(run.elapsed.as_millis()).unwrap_or(u64::MAX);
+            match run.tag {
+                FuzzJob::Shrink { shrink, .. } => {
+                    self.record_shrink(*shrink, run.elapsed, false)?
+                }
+                FuzzJob::Run { id, args, system } => {
+                    let missed_limit = run.missed_limit.filter(|_| !run.was_cut_off_with_violation);
+                    let mut record = self.build_record(id, args, system, missed_limit);
+                    record.took_ms = took_ms;
+                    self.record_run(record)?;
+                }
+                FuzzJob::Batch { id, run_args: args } => {
+                    let mut batch =
+                        BatchRecord::from_outcomes(id, &args, read_batch_outcomes(&run.out));
+                    batch.took_ms = took_ms;
+                    batch.died_in = batch.died_in.filter(|_| !is_expired);
+                    self.report_batch(&batch);
+                    self.store.record_batch(batch)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the reason if no run can start on this machine, such as a missing sandbox or a
+    /// program that never becomes ready.
+    fn startup_failure(&self) -> Option<&str> {
+        let non_canary =
+            || self.store.records.values().filter(|record| record.why != RunPurpose::Canary);
+        let is_unstarted = |record: &RunRecord| record.message.starts_with(START_FAILURE_PREFIX);
+        if non_canary().count() >= FAILED_STARTS_MAX && non_canary().all(is_unstarted) {
+            return non_canary().next_back().map(|record| record.message.as_str());
+        }
+        let mut records = self.store.records.values();
+        let last = records.next_back().filter(|_| self.store.records.len() >= EARLY_EXITS_MAX)?;
+        let is_early_exit =
+            |record: &RunRecord| record.verdict.is_none() && record.took_ms < EARLY_EXIT_MS;
+        (is_early_exit(last) && records.all(is_early_exit)).then_some(&last.message)
+    }
+
+    fn record_run(&mut self, record: RunRecord) -> Result<()> {
+        self.report_run(&record);
+        if let Some(corpus) = self.scheduler.corpus {
+            self.update_corpus(corpus, &record);
+        }
+        self.store.record_run(record)
+    }
+
+    /// Saves a run's plan in the corpus if it is of interest, and updates the known failures.
+    fn update_corpus(&self, corpus: &Corpus, record: &RunRecord) {
+        let repeated = match record.why {
+            RunPurpose::Canary | RunPurpose::FromSimulator => return,
+            RunPurpose::Search => None,
+            RunPurpose::Corpus => corpus.replayed_failure(record),
+            RunPurpose::Again => {
+                self.store.original_failure(record.number).and_then(|first| first.group.clone())
+            }
+        };
+        // The corpus may name the repeated failure in the wording of an earlier release.
+        let is_repeated = |group: &String| match (&repeated, record.why) {
+            (Some(known), RunPurpose::Corpus) => {
+                group::stable_group_id(known) == group::stable_group_id(group)
+            }
+            (repeated, _) => repeated.as_ref() == Some(group),
+        };
+        if record.why == RunPurpose::Search
+            || record.group.as_ref().is_some_and(|it| !is_repeated(it))
+        {
+            corpus.save_if_interesting(record);
+        }
+        if let Err(error) = corpus.known.record_run(repeated.as_deref(), record) {
+            stdout::print_note(&format!("cannot record a run's result in the corpus: {error:#}"));
+        }
+    }
+
+    /// Returns whether `run` is a simulated batch that has used up its time.
+    fn is_batch_expired(&self, job: &FuzzJob, elapsed: Duration) -> bool {
+        if !matches!(job, FuzzJob::Batch { .. }) {
+            return false;
+        }
+        let is_over = job.is_search_batch() && self.is_winding_down();
+        is_over || (!self.scheduler.tuning.simulated && elapsed > self.batch_time_limit())
+    }
+
+    fn batch_time_limit(&self) -> Duration {
+        let share = self.scheduler.options.budget.map(|budget| budget / BATCH_BUDGET_DIVISOR);
+        share.map_or(BATCH_DURATION_MAX, |share| {
+            share.clamp(Duration::from_secs(1), BATCH_DURATION_MAX)
+        })
+    }
+
+    fn is_hung(&self, job: &FuzzJob, elapsed: Duration, longest_run: Duration) -> bool {
+        match *job {
+            // The pool enforces the time limit of a real run.
+            FuzzJob::Run { .. } => false,
+            FuzzJob::Shrink { limit, .. } => elapsed > limit.timeout(longest_run),
+            FuzzJob::Batch { id, .. } => self.is_batch_stalled(id) && elapsed > SIMULATOR_TIMEOUT,
+        }
+    }
+
+    /// Returns whether a batch has written no output for [`SIMULATOR_TIMEOUT`].
+    fn is_batch_stalled(&self, id: BatchId) -> bool {
+        let entries =
+            fs::read_dir(self.store.batch_scratch_dir(id)).into_iter().flatten().flatten();
+        let ages =
+            entries.filter_map(|entry| entry.metadata().ok()?.modified().ok()?.elapsed().ok());
+        ages.min().is_none_or(|age| age > SIMULATOR_TIMEOUT)
+    }
+
+    /// Builds the record of a finished run from its output directory. `missed_limit` is the time
+    /// limit of a run that hung without a verdict.
+    fn build_record(
+        &self,
+        id: RunId,
+        args: Vec<String>,
+        system: String,
+        missed_limit: Option<Duration>,
+    ) -> RunRecord {
+        let out = self.store.run_scratch_dir(id);
+        let results = SavedVerdict::from_latest_run(&out).filter(|_| missed_limit.is_none());
+        let system_name = canonical_system_name(&system);
+        let found =
+            results.as_ref().and_then(|results| group::classify_failure(&system_name, results));
+        let unstarted = results.as_ref().and_then(SavedVerdict::startup_failure);
+        let unstarted = unstarted.map(|args| format!("{START_FAILURE_PREFIX}{args}"));
+        let (purpose, number, attempt) = id;
+        let decisive = || results.as_ref().and_then(|results| results.findings.first());
+        let message = match (&found, missed_limit) {
+            (Some((_, message)), _) => message.clone(),
+            (None, None) if unstarted.is_some() => unstarted.unwrap_or_default(),
+            (None, Some(limit)) => format!("the run did not finish within {} s", limit.as_secs()),
+            (None, None) => {
+                decisive().map_or_else(|| read_last_error(&out), |finding| finding.message.clone())
+            }
+        };
+        let (release, coverage) = results
+            .as_ref()
+            .and_then(|results| read_release_and_coverage(&out, results))
+            .unwrap_or_default();
+        let summary = found.as_ref().and_then(|_| read_run_summary(&out));
+        RunRecord {
+            why: purpose,
+            number,
+            attempt,
+            system: if args.first() == Some(&system) { String::new() } else { system },
+            words: args,
+            release,
+            guided: false,
+            verdict: results.map(|results| results.verdict),
+            group: found.map(|(group, _)| group),
+            message,
+            sentence: summary,
+            took_ms: 0,
+            coverage,
+            n_sights: 0,
+            folder: None,
+        }
+    }
+
+    /// Prints a run immediately if it found a new failure or ended without a verdict.
+    fn report_run(&self, record: &RunRecord) {
+        match (&record.group, record.why.yields_findings()) {
+            (_, false) => {}
+            (Some(group), _) if !self.store.has_found(group) => {
+                print_with_command(&format!("found a failure: {group}"), &record.command());
+            }
+            _ if record.verdict.is_none() => {
+                print_with_command(
+                    &format!("a run ended without a verdict: {}", record.message),
+                    &record.command(),
+                );
+            }
+            _ => {}
+        }
+    }
+
+    fn report_batch(&self, batch: &BatchRecord) {
+        if batch.task != super::batch::BatchPurpose::Search {
+            return;
+        }
+        if let Some(hit) = batch.hits.iter().find(|hit| !self.store.has_found(&hit.group)) {
+            print_with_command(
+                &format!("found a failure in the simulator: {}", hit.group),
+                &hit.command(),
+            );
+        }
+        if let Some(command) = &batch.died_in {
+            print_with_command("a simulated run did not finish", command);
+        }
+    }
+
+    fn report_progress(&mut self) {
+        let elapsed = self.began.elapsed();
+        if elapsed < self.next_progress_at {
+            return;
+        }
+        self.next_progress_at = elapsed + PROGRESS_INTERVAL;
+        let (mut all, mut failed, mut repeated) = (0, 0, 0);
+        for record in self.store.records.values() {
+            match record.why {
+                RunPurpose::Search => {
+                    all += 1;
+                    failed += u32::from(record.group.is_some());
+                }
+                RunPurpose::Again | RunPurpose::FromSimulator => repeated += 1,
+                RunPurpose::Canary | RunPurpose::Corpus => {}
+            }
+        }
+        let counts = self.store.batches.values().flat_map(|batch| batch.systems.values());
+        let simulated: u32 = counts.map(super::batch::BatchCounts::n_runs).sum();
+        let minutes = elapsed.as_secs() / 60;
+        stdout::print_note(&format!(
+            "{minutes:>4} min  {all} runs, {failed} failed; {repeated} reruns, {simulated} \
+             simulated runs"
+        ));
+    }
+}
+
+/// Returns the system name used in failure groups, however the cluster file's path was written.
+fn canonical_system_name(system: &str) -> String {
+    if is_cluster_file(system) {
+        ClusterFileSettings::name_for_path(system.as_ref())
+    } else {
+        system.to_owned()
+    }
+}
+
+/// Prints a message, followed by the command that reproduces the run.
+fn print_with_command(message: &str, command: &str) {
+    stdout::print_note(message);
+    stdout::print_note(&format!("  {command}"));
+}
+
+/// Returns the one-sentence summary from the report of the latest run in `out`.
+fn read_run_summary(out: &Path) -> Option<String> {
+    let input = results::open(Path::new(LATEST), out).ok()?;
+    Some(RunCard::from_run_dir(input.run_dir()?)?.sentence)
+}
+
+/// Returns the tested system's release and the coverage of the latest run in `out`.
+fn read_release_and_coverage(out: &Path, results: &SavedVerdict) -> Option<(String, RunCoverage)> {
+    let input = results::open(Path::new(LATEST), out).ok()?;
+    let dir = input.run_dir()?;
+    let history = History::read(File::open(dir.history()).ok()?).ok()?;
+    let system = history.header.as_ref().map(|header| header.system.as_str()).unwrap_or_default();
+    let name = system.split(',').next().unwrap_or_default();
+    // For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.
+    let is_release = name
+        .split(' ')
+        .nth(1)
+        .is_some_and(|word| word.starts_with(is_digit) || word.starts_with('('));
+    let release = match is_release {
+        true => name.to_owned(),
+        false => history.header.as_ref().and_then(build_label).unwrap_or_default(),
+    };
+    Some((release, RunCoverage::from_run(dir, &history, results.broke_ns)))
+}
+
+/// Identifies the build of a cluster file's own programs by their hashes, as in
+/// `mystore, build 2d051a78`.
+fn build_label(header: &HistoryHeader) -> Option<String> {
+    let cluster_file = header.extra.get("plan")?.pointer("/system/cluster-file")?;
+    let (name, files) = (cluster_file.get("name")?.as_str()?, cluster_file.get("files")?.as_str()?);
+    let programs = cluster_file.get("programs")?.as_object()?;
+    // Hash only the store's own files: an interpreter does not change when its script does.
+    let own = programs.iter().filter(|(path, _)| Path::new(path).starts_with(files));
+    let hashes: Vec<&str> = own.filter_map(|(_, hash)| hash.as_str()).collect();
+    (!hashes.is_empty())
+        .then(|| format!("{name}, build {}", coverage::short_hash(&hashes.concat())))
+}
+
+fn is_digit(char: char) -> bool {
+    char.is_ascii_digit()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_has_one_name_however_its_cluster_file_is_typed() {
+        for typed in ["store.toml", "./store.toml", "/db/store.toml", "/store/squall.toml"] {
+            assert_eq!(canonical_system_name(typed), "store", "{typed}");
+        }
+        assert_eq!(canonical_system_name("raft"), "raft");
+    }
+}

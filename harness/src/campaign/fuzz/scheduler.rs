@@ -1,0 +1,454 @@
+//! Schedules a campaign's next job: first the canary, then reruns of failures, then new runs.
+//!
+//! The choice depends only on the stored records and running jobs, so an interrupted campaign
+//! resumes where it stopped.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use squall_checker::verdict::Verdict;
+
+use super::batch::{BATCH_SIZE, BatchId, BatchPurpose};
+use super::corpus::{Corpus, CorpusEntry};
+use super::driver::{CampaignShard, FuzzOptions, FuzzTuning};
+use super::generate::RunGenerator;
+use super::known::KnownFailure;
+use super::shrink_queue::ShrinkBudget;
+use super::shrink_record::ShrinkRecord;
+use super::store::CampaignStore;
+use super::{RunId, RunPurpose, RunRecord};
+use crate::sim::is_supported_system;
+
+/// Number of reruns of a group's first failure, to estimate its reproduction rate.
+pub(super) const REPETITIONS: u32 = 5;
+
+/// Every n-th failure of a group is also rerun, because two bugs can look alike.
+pub(super) const HITS_PER_REPETITION: usize = 10;
+
+/// Number of reruns of a later failure of a group.
+const LATER_REPETITIONS: u32 = 2;
+
+/// Maximum number of failure groups that get reruns.
+pub(super) const GROUPS_MAX: usize = 20;
+
+/// Number of attempts within which the canary must be detected.
+const CANARY_TRIES: u64 = 5;
+
+/// A deliberately broken setting whose read and write quorums need not intersect.
+const CANARY_ARGS: &str = "quorum --r 1 --w 1 --no-write-back --time 6s";
+
+/// Percentage of the time that goes to the simulator, if it supports any of the systems.
+const SIMULATED_PERCENT: u64 = 20;
+
+/// One in this many search and corpus runs is a corpus replay.
+const REPLAY_INTERVAL: usize = 7;
+
+/// The replay interval while a known failure is unresolved.
+const UNRESOLVED_REPLAY_INTERVAL: usize = 4;
+
+/// A unit of a campaign's work, executed by one child process.
+pub(super) enum FuzzJob {
+    /// A run with real processes.
+    Run { id: RunId, args: Vec<String>, system: String },
+    /// A batch of simulated runs.
+    Batch { id: BatchId, run_args: Vec<Vec<String>> },
+    /// The shrinking of a failure, using real runs.
+    Shrink { shrink: Box<ShrinkRecord>, limit: ShrinkBudget },
+}
+
+impl FuzzJob {
+    /// Returns whether this is a search batch, of which there is an unlimited supply.
+    pub(super) fn is_search_batch(&self) -> bool {
+        matches!(self, FuzzJob::Batch { id: (BatchPurpose::Search, _), .. })
+    }
+}
+
+/// The jobs that are currently running.
+#[derive(Default)]
+pub(super) struct ActiveJobs {
+    pub(super) runs: Vec<RunId>,
+    pub(super) batches: Vec<BatchId>,
+    pub(super) is_shrinking: bool,
+    /// Time left for starting new work; `None` if there is no time budget.
+    pub(super) time_left: Option<Duration>,
+}
+
+/// Picks the next job of a campaign.
+pub(super) struct JobScheduler<'a> {
+    pub(super) options: &'a FuzzOptions,
+    pub(super) tuning: &'a FuzzTuning,
+    pub(super) corpus: Option<&'a Corpus>,
+    /// The systems that the simulator supports.
+    pub(super) simulated_systems: Vec<String>,
+}
+
+impl<'a> JobScheduler<'a> {
+    pub(super) fn new(
+        options: &'a FuzzOptions,
+        tuning: &'a FuzzTuning,
+        corpus: Option<&'a Corpus>,
+    ) -> JobScheduler<'a> {
+        let simulated_systems =
+            options.systems.iter().filter(|system| is_supported_system(system)).cloned().collect();
+        JobScheduler { options, tuning, corpus, simulated_systems }
+    }
+
+    pub(super) fn run_generator(&self, simulated: bool) -> RunGenerator<'_> {
+        RunGenerator {
+            seed: self.options.seed,
+            systems: if simulated { &self.simulated_systems } else { &self.options.systems },
+            extra_args: &self.options.with,
+            simulated,
+        }
+    }
+
+    /// Returns the next job to start. If `is_over`, only the canary and follow-ups of earlier runs
+    /// are scheduled.
+    pub(super) fn next_job(
+        &self,
+        store: &CampaignStore,
+        active: &ActiveJobs,
+        is_over: bool,
+    ) -> Result<Option<FuzzJob>> {
+        if let Some(job) = self.canary_job(store, active) {
+            return Ok(Some(job));
+        }
+        if let Some(job) = self.rerun_job(store, active) {
+            return Ok(Some(job));
+        }
+        if let Some(job) = self.simulator_trial_job(store, active) {
+            return Ok(Some(job));
+        }
+        if let Some(job) = self.retry_job(store, active) {
+            return Ok(Some(job));
+        }
+        if is_over {
+            return Ok(None);
+        }
+        if let Some(job) = self.next_shrink(store, active) {
+            return Ok(Some(job));
+        }
+        if self.tuning.simulated || self.is_simulation_due(store, active) {
+            return self.search_batch_job(store, active);
+        }
+        if let Some(job) = self.corpus_job(store, active) {
+            return Ok(Some(job));
+        }
+        self.search_job(store, active)
+    }
+
+    fn canary_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+        let CampaignShard { index, of: n_shards } = self.options.share;
+        let numbers =
+            (0..CANARY_TRIES).map(|attempt| attempt * u64::from(n_shards) + u64::from(index));
+        let args = |number: u64| -> Vec<String> {
+            let seed = format!("--seed={}", crate::seed::derived_seed(self.options.seed, number));
+            CANARY_ARGS.split(' ').map(str::to_owned).chain([seed]).collect()
+        };
+        if self.tuning.simulated {
+            let id = (BatchPurpose::Canary, u64::from(index));
+            let is_new = !store.batches.contains_key(&id) && !active.batches.contains(&id);
+            return is_new.then(|| FuzzJob::Batch { id, run_args: numbers.map(args).collect() });
+        }
+        let canaries = || store.records.values().filter(|record| record.why == RunPurpose::Canary);
+        if canaries().any(|record| record.verdict == Some(Verdict::Invalid))
+            || active.runs.iter().any(|id| id.0 == RunPurpose::Canary)
+        {
+            return None;
+        }
+        let mut ids = numbers.map(|number| (RunPurpose::Canary, number, 0));
+        let id = ids.find(|id| is_unstarted(store, active, id))?;
+        Some(FuzzJob::Run { id, args: args(id.1), system: "quorum".into() })
+    }
+
+    /// Returns a retry of an inconclusive run, with twice the duration. On a loaded machine, the
+    /// clients may complete too few operations before the first fault.
+    fn retry_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+        let needs_retry = |record: &&RunRecord| {
+            let second = (RunPurpose::Search, record.number, 1);
+            let is_first = record.why == RunPurpose::Search && record.attempt == 0;
+            is_first && record.is_inconclusive() && is_unstarted(store, active, &second)
+        };
+        let record = store.records.values().find(needs_retry)?;
+        Some(FuzzJob::Run {
+            id: (RunPurpose::Search, record.number, 1),
+            args: record.words.iter().map(|arg| double_time_arg(arg)).collect(),
+            system: record.system().to_owned(),
+        })
+    }
+
+    /// Returns a rerun of a real or simulated failure on real processes, if one is due.
+    fn rerun_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+        if self.tuning.simulated {
+            return None;
+        }
+        let real = hits_by_group(store).into_values().take(GROUPS_MAX).flat_map(|hits| {
+            let first = hits.iter().take(1).map(|hit| (*hit, REPETITIONS));
+            let later = hits.iter().enumerate().skip(1).filter(|(index, hit)| {
+                (index + 1).is_multiple_of(HITS_PER_REPETITION)
+                    || hit.has_disjoint_faults(hits[..*index].iter().copied())
+            });
+            let later = later.map(|(_, hit)| (*hit, LATER_REPETITIONS));
+            first.chain(later).collect::<Vec<_>>()
+        });
+        let real = real.flat_map(|(hit, times)| {
+            (1..=times).map(move |attempt| {
+                ((RunPurpose::Again, hit.number, attempt), &hit.words, hit.system())
+            })
+        });
+        let mut first_simulated: BTreeMap<&str, _> = BTreeMap::new();
+        let searches = store.batches.values().filter(|batch| batch.task == BatchPurpose::Search);
+        for hit in searches.flat_map(|batch| &batch.hits) {
+            first_simulated.entry(&hit.group).or_insert(hit);
+        }
+        let simulated = first_simulated.into_values().take(GROUPS_MAX).flat_map(|hit| {
+            let system = hit.words.first().map_or("", String::as_str);
+            (1..=REPETITIONS).map(move |attempt| {
+                ((RunPurpose::FromSimulator, hit.number, attempt), &hit.words, system)
+            })
+        });
+        let (id, args, system) =
+            real.chain(simulated).find(|(id, ..)| is_unstarted(store, active, id))?;
+        Some(FuzzJob::Run { id, args: args.clone(), system: system.to_owned() })
+    }
+
+    /// Returns a batch that tries a real failure in the simulator, with its own seed and then
+    /// others.
+    fn simulator_trial_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+        let firsts = hits_by_group(store).into_values().take(GROUPS_MAX);
+        let mut firsts = firsts.filter_map(|hits| hits.into_iter().next());
+        let first = firsts.find(|hit| {
+            let id = (BatchPurpose::Trial, hit.number);
+            is_supported_system(hit.system())
+                && hit.why == RunPurpose::Search
+                && !store.batches.contains_key(&id)
+                && !active.batches.contains(&id)
+        })?;
+        let seed = crate::options::plan::plan_from_args(&first.words).ok()?.seed;
+        let reseeded = |number| {
+            let seed = format!("--seed={}", crate::seed::derived_seed(seed, number));
+            let is_other = |arg: &&String| !arg.starts_with("--seed=");
+            first.words.iter().filter(is_other).cloned().chain([seed]).collect()
+        };
+        let args = (0..BATCH_SIZE / 4).map(reseeded).collect();
+        Some(FuzzJob::Batch { id: (BatchPurpose::Trial, first.number), run_args: args })
+    }
+
+    fn is_simulation_due(&self, store: &CampaignStore, active: &ActiveJobs) -> bool {
+        let simulated: u64 = store.batches.values().map(|batch| batch.took_ms).sum();
+        let real: u64 = store.records.values().map(|record| record.took_ms).sum();
+        !self.simulated_systems.is_empty()
+            && active.batches.is_empty()
+            && simulated * 100 < (simulated + real) * SIMULATED_PERCENT
+    }
+
+    fn search_batch_job(
+        &self,
+        store: &CampaignStore,
+        active: &ActiveJobs,
+    ) -> Result<Option<FuzzJob>> {
+        let CampaignShard { index, of: n_shards } = self.options.share;
+        let mut numbers = (0..).map(|turn| turn * u64::from(n_shards) + u64::from(index));
+        let is_new = |number: &u64| {
+            let id = (BatchPurpose::Search, *number);
+            !store.batches.contains_key(&id) && !active.batches.contains(&id)
+        };
+        let Some(number) = numbers.find(is_new) else { return Ok(None) };
+        let runs = self.options.runs.filter(|_| self.tuning.simulated).unwrap_or(u64::MAX);
+        let n_runs = runs.saturating_sub(number * BATCH_SIZE).min(BATCH_SIZE);
+        if n_runs == 0 {
+            return Ok(None);
+        }
+        let generator = self.run_generator(true);
+        let args = (0..n_runs).map(|run| generator.run_args(number * BATCH_SIZE + run));
+        let args = args.collect::<Result<_>>()?;
+        Ok(Some(FuzzJob::Batch { id: (BatchPurpose::Search, number), run_args: args }))
+    }
+
+    /// Returns a replay of a corpus plan, if one is due.
+    fn corpus_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Option<FuzzJob> {
+        let begun = |why: RunPurpose| {
+            let done = store.records.keys().filter(|id| id.0 == why).count();
+            done + active.runs.iter().filter(|id| id.0 == why).count()
+        };
+        let corpus = self.corpus?;
+        let n_begun = begun(RunPurpose::Corpus);
+        let seen = hits_by_group(store);
+        let is_seen = |known: &KnownFailure| seen.keys().any(|name| known.matches_group(name));
+        let unresolved: Vec<&CorpusEntry> = corpus.unresolved_plans(is_seen).collect();
+        let interval =
+            if unresolved.is_empty() { REPLAY_INTERVAL } else { UNRESOLVED_REPLAY_INTERVAL };
+        if n_begun * (interval - 1) > begun(RunPurpose::Search) {
+            return None;
+        }
+        let CampaignShard { index, of: n_shards } = self.options.share;
+        // Plans of unresolved failures are replayed repeatedly, alternating with plans not yet
+        // replayed.
+        let replay_unresolved = || {
+            let all = unresolved.iter().flat_map(|entry| {
+                let id = |attempt| (RunPurpose::Corpus, entry.number, attempt * n_shards + index);
+                let attempt = (1..).find(|attempt| is_unstarted(store, active, &id(*attempt)))?;
+                Some((id(attempt), *entry))
+            });
+            all.min_by_key(|(id, _)| id.2).map(|(id, entry)| self.replay_job(id, entry))
+        };
+        if n_begun % 2 == 1
+            && let Some(job) = replay_unresolved()
+        {
+            return Some(job);
+        }
+        let shard_plans = corpus.plans.iter().skip(index as usize).step_by(n_shards as usize);
+        let is_new = |entry: &&CorpusEntry| {
+            is_unstarted(store, active, &(RunPurpose::Corpus, entry.number, 0))
+        };
+        match shard_plans.into_iter().find(is_new) {
+            Some(entry) => Some(self.replay_job((RunPurpose::Corpus, entry.number, 0), entry)),
+            None => replay_unresolved(),
+        }
+    }
+
+    /// Builds a job that replays a corpus plan with this campaign's `--program`.
+    fn replay_job(&self, id: RunId, entry: &CorpusEntry) -> FuzzJob {
+        let mut args = entry.run_args();
+        let is_program = |arg: &&String| arg.starts_with("--program=");
+        args.extend(self.options.with.iter().filter(is_program).cloned());
+        FuzzJob::Run { id, args, system: entry.system.clone() }
+    }
+
+    fn search_job(&self, store: &CampaignStore, active: &ActiveJobs) -> Result<Option<FuzzJob>> {
+        let CampaignShard { index, of: n_shards } = self.options.share;
+        let mut numbers = (0..).map(|turn| turn * u64::from(n_shards) + u64::from(index));
+        let number =
+            numbers.find(|number| is_unstarted(store, active, &(RunPurpose::Search, *number, 0)));
+        let is_within_limit = |number: &u64| self.options.runs.is_none_or(|limit| *number < limit);
+        let Some(number) = number.filter(is_within_limit) else { return Ok(None) };
+        let args = self.run_generator(false).run_args(number)?;
+        let system = args.first().cloned().unwrap_or_default();
+        Ok(Some(FuzzJob::Run { id: (RunPurpose::Search, number, 0), args, system }))
+    }
+}
+
+/// Doubles the duration in an argument such as `--time=8s`. Other arguments are unchanged.
+fn double_time_arg(arg: &str) -> String {
+    let seconds = arg.strip_prefix("--time=").and_then(|time| time.strip_suffix('s')?.parse().ok());
+    seconds.map_or_else(|| arg.to_owned(), |seconds: u64| format!("--time={}s", 2 * seconds))
+}
+
+fn is_unstarted(store: &CampaignStore, active: &ActiveJobs, id: &RunId) -> bool {
+    !store.records.contains_key(id) && !active.runs.contains(id)
+}
+
+/// Returns the search and corpus runs that found each failure group, in id order.
+fn hits_by_group(store: &CampaignStore) -> BTreeMap<&str, Vec<&RunRecord>> {
+    let mut groups: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
+    for record in store.records.values().filter(|record| record.why.yields_findings()) {
+        if let Some(group) = &record.group {
+            groups.entry(group).or_default().push(record);
+        }
+    }
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::store::tests::{sample_manifest, sample_record};
+    use super::*;
+
+    fn options() -> FuzzOptions {
+        FuzzOptions {
+            systems: vec!["raft".into()],
+            with: Vec::new(),
+            budget: None,
+            runs: Some(100),
+            jobs: 1,
+            seed: 7,
+            share: CampaignShard::ALL,
+            out: "unused".into(),
+        }
+    }
+
+    /// Drives the scheduler for `steps` jobs and returns the run ids. `fails` selects the search
+    /// runs that have a violation.
+    fn run_scheduler(
+        tuning: &FuzzTuning,
+        steps: usize,
+        fails: impl Fn(u64) -> bool,
+    ) -> Vec<(RunPurpose, u64, u32)> {
+        let (root, options) = (tempfile::tempdir().unwrap(), options());
+        let mut store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        let scheduler = JobScheduler::new(&options, tuning, None);
+        let mut order = Vec::new();
+        for _ in 0..steps {
+            let Some(next) = scheduler.next_job(&store, &ActiveJobs::default(), false).unwrap()
+            else {
+                break;
+            };
+            match next {
+                FuzzJob::Run { id, args, .. } => {
+                    order.push(id);
+                    let fails =
+                        id.0 == RunPurpose::Canary || (id.0 != RunPurpose::Again && fails(id.1));
+                    let verdict = if fails { Verdict::Invalid } else { Verdict::Valid };
+                    let run = RunRecord {
+                        why: id.0,
+                        attempt: id.2,
+                        words: args,
+                        ..sample_record(id.1, verdict)
+                    };
+                    store.record_run(run).unwrap();
+                }
+                FuzzJob::Batch { id, run_args: args } => {
+                    let mut batch = super::super::batch::BatchRecord::from_outcomes(
+                        id,
+                        &args,
+                        std::iter::empty(),
+                    );
+                    batch.took_ms = 8_000;
+                    store.record_batch(batch).unwrap();
+                }
+                FuzzJob::Shrink { .. } => unreachable!("no run has a folder"),
+            }
+        }
+        assert!(
+            tuning.simulated || store.batches.len() >= order.len() / 6,
+            "the simulator has its share"
+        );
+        order
+    }
+
+    #[test]
+    fn a_failure_is_repeated_at_once_and_each_tenth_hit_later() {
+        let order = run_scheduler(&FuzzTuning::default(), 80, |_| true);
+        assert_eq!(
+            order[..3],
+            [(RunPurpose::Canary, 0, 0), (RunPurpose::Search, 0, 0), (RunPurpose::Again, 0, 1)]
+        );
+        let again =
+            |number| order.iter().filter(|id| id.0 == RunPurpose::Again && id.1 == number).count();
+        assert_eq!((again(0), again(1), again(9), again(19)), (5, 0, 2, 2));
+    }
+
+    #[test]
+    fn a_hit_under_other_faults_than_all_before_is_repeated_as_well() {
+        let fault_sets =
+            [&["kill of the leader"][..], &["pause of a follower"], &[], &["kill of the leader"]];
+        let hits: Vec<RunRecord> = (0..)
+            .zip(fault_sets)
+            .map(|(number, faults)| {
+                let mut hit = sample_record(number, Verdict::Invalid);
+                hit.coverage.scene = faults.iter().map(|fault| (*fault).to_owned()).collect();
+                hit
+            })
+            .collect();
+        let are_disjoint: Vec<bool> =
+            (1..4).map(|index| hits[index].has_disjoint_faults(hits[..index].iter())).collect();
+        assert_eq!(are_disjoint, [true, false, false]);
+    }
+
+    #[test]
+    fn a_simulated_campaign_starts_no_real_process() {
+        let tuning = FuzzTuning { simulated: true, ..FuzzTuning::default() };
+        assert!(run_scheduler(&tuning, 3, |_| false).is_empty());
+    }
+}

@@ -1,0 +1,392 @@
+//! Starts `squall shrink` for a failure of a fuzzing campaign and records the result: the minimised
+//! plan, its reproduction rate and its witness.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+use super::batch::SimulatedFailure;
+use super::compress::compress_run;
+use super::shrink_queue::ShrinkBudget;
+use super::store::{CampaignStore, kept_run_path};
+use super::{RunPurpose, RunRecord};
+use crate::campaign::ChildRun;
+use crate::campaign::shrink::report::{describe_fault, describe_size};
+use crate::campaign::shrink::{self, EXAMPLE, OTHERS, PLAN, ReproductionRate};
+use crate::checking;
+use crate::options::plan::plan_from_args;
+use crate::report::formatting::escape_text;
+use crate::results::RunDirectory;
+use crate::results::saved_verdict::{read_last_error, read_witness_sentence};
+
+/// Identifies the run being shrunk by its purpose and number.
+pub(crate) type ShrinkId = (RunPurpose, u64);
+
+/// One line of `shrunk.jsonl`. A resumed shrink appends a line that supersedes the earlier one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShrinkRecord {
+    pub(crate) why: RunPurpose,
+    pub(crate) number: u64,
+    /// Failure group of the original run.
+    pub(crate) group: String,
+    /// Whether shrinking uses the simulator, because the failure only occurred there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) simulated: bool,
+    /// Command that repeats the original run.
+    pub(crate) command: String,
+    /// Directory of the original run, needed to resume shrinking by hand.
+    pub(crate) run: Option<String>,
+    /// Output directory of `squall shrink`.
+    pub(crate) folder: String,
+    /// Number of times shrinking was started or resumed.
+    pub(crate) goes: u32,
+    /// Total time spent shrinking, over all sessions.
+    pub(crate) took_ms: u64,
+    pub(crate) runs: u32,
+    pub(crate) end: ShrinkStopReason,
+    pub(crate) small: Option<MinimisedPlan>,
+    /// Different violations found while shrinking.
+    pub(crate) others: Vec<IncidentalViolation>,
+}
+
+/// The reason why shrinking stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ShrinkStopReason {
+    /// The plan cannot be reduced further.
+    Finished,
+    /// The time or run budget was exhausted.
+    Spent,
+    /// The user interrupted the campaign.
+    Interrupted,
+    /// The violation did not reproduce.
+    Gone,
+    /// Shrinking failed with this error message.
+    Failed(String),
+}
+
+/// The smallest plan that reproduced the failure.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MinimisedPlan {
+    /// Command that runs the plan.
+    pub(crate) command: String,
+    /// Path of the plan file.
+    pub(crate) plan: String,
+    /// Size of the plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.
+    pub(crate) size: String,
+    /// Description of each fault, such as `kill n2 at 1.5 s for 0.3 s`.
+    pub(crate) faults: Vec<String>,
+    pub(crate) lasts_ms: u64,
+    /// Reproduction rate, from runs made only to measure it.
+    pub(crate) rate: ReproductionRate,
+    /// One-sentence witness of the last failing run.
+    pub(crate) witness: Option<String>,
+    /// Witnesses of all failing runs, with the numbers masked.
+    pub(crate) shapes: BTreeSet<String>,
+    /// Directory of the last failing run.
+    pub(crate) example: Option<String>,
+}
+
+/// A violation found while shrinking a different one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IncidentalViolation {
+    pub(crate) group: String,
+    pub(crate) seen: u32,
+    /// Directory of the first run that had this violation.
+    pub(crate) folder: Option<String>,
+}
+
+impl ShrinkRecord {
+    /// Creates the record of a shrink that has not started yet.
+    pub(super) fn new(hit: &RunRecord, dir: String) -> ShrinkRecord {
+        ShrinkRecord {
+            why: hit.why,
+            number: hit.number,
+            group: hit.group.clone().unwrap_or_default(),
+            simulated: false,
+            command: hit.command(),
+            run: hit.folder.clone(),
+            folder: dir,
+            goes: 0,
+            took_ms: 0,
+            runs: 0,
+            end: ShrinkStopReason::Interrupted,
+            small: None,
+            others: Vec::new(),
+        }
+    }
+
+    /// Creates the record of a pending shrink for a failure that only occurred in the simulator.
+    pub(super) fn from_simulated(hit: &SimulatedFailure) -> ShrinkRecord {
+        let name = format!("simulated-{}", hit.number);
+        ShrinkRecord {
+            why: RunPurpose::FromSimulator,
+            number: hit.number,
+            group: hit.group.clone(),
+            simulated: true,
+            command: hit.command(),
+            run: Some(format!("failures/{name}")),
+            folder: format!("smaller/{name}"),
+            goes: 0,
+            took_ms: 0,
+            runs: 0,
+            end: ShrinkStopReason::Interrupted,
+            small: None,
+            others: Vec::new(),
+        }
+    }
+
+    /// Recreates the directory of the simulated run, since batches keep no run directories.
+    fn recreate_run_dir(&self, store: &CampaignStore, run: &Path) -> Result<()> {
+        let hits = store.batches.values().flat_map(|batch| &batch.hits);
+        let hit = hits.into_iter().find(|hit| hit.number == self.number && hit.group == self.group);
+        let hit = hit.context("cannot find the simulated run to shrink")?;
+        checking::simulate_and_check(run, &plan_from_args(&hit.words)?)
+            .map(|dir| compress_run(&dir))
+    }
+
+    /// Spawns `squall shrink` to start or resume shrinking.
+    pub(super) fn spawn(&self, store: &CampaignStore, limit: ShrinkBudget) -> Result<ChildRun> {
+        let output_file = File::create(store.shrink_scratch_dir().join("says.txt"));
+        let run = store.root().join(self.run.as_deref().unwrap_or_default());
+        if self.simulated && !run.is_dir() {
+            self.recreate_run_dir(store, &run)?;
+        }
+        let mut args: Vec<OsString> = vec![kept_run_path(&run).into(), "--to".into()];
+        args.push(store.root().join(&self.folder).into());
+        args.extend(limit.args().into_iter().map(Into::into));
+        args.extend(self.simulated.then(|| "--simulator".into()));
+        ChildRun::spawn_shrink(
+            args,
+            output_file.context("cannot create the output file of `squall shrink`")?,
+        )
+    }
+
+    /// Returns a copy that records `error` as the reason why shrinking could not start.
+    pub(super) fn with_error(&self, error: &anyhow::Error) -> ShrinkRecord {
+        ShrinkRecord { end: ShrinkStopReason::Failed(format!("{error:#}")), ..self.clone() }
+    }
+
+    /// Updates the record after the shrink process has exited, and packs its run directories.
+    pub(super) fn record_exit(
+        mut self,
+        store: &CampaignStore,
+        elapsed: Duration,
+        interrupted: bool,
+    ) -> ShrinkRecord {
+        self.goes += 1;
+        self.took_ms += u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        self.load_result(store.root(), &store.shrink_scratch_dir(), interrupted);
+        let dir = store.root().join(&self.folder);
+        // A killed process leaves the directory of its current run behind.
+        let _ = fs::remove_dir_all(dir.join("running"));
+        let examples = self.small.iter().filter_map(|small| small.example.as_ref());
+        let others = self.others.iter().filter_map(|other| other.folder.as_ref());
+        for name in examples.chain(others) {
+            compress_run(&RunDirectory::from_path(store.root().join(name)));
+        }
+        self
+    }
+
+    /// Deletes the run directories to free disk space, but keeps the plans.
+    pub(super) fn remove_run_dirs(&self, root: &Path) {
+        for name in [EXAMPLE, OTHERS] {
+            let _ = fs::remove_dir_all(root.join(&self.folder).join(name));
+        }
+        if let Some(run) = self.run.as_ref().filter(|_| self.simulated) {
+            let _ = fs::remove_dir_all(root.join(run));
+        }
+    }
+
+    pub(crate) fn id(&self) -> ShrinkId {
+        (self.why, self.number)
+    }
+
+    /// Returns whether shrinking stopped early, so that a smaller plan may exist.
+    pub(crate) fn is_resumable(&self) -> bool {
+        matches!(self.end, ShrinkStopReason::Spent | ShrinkStopReason::Interrupted)
+    }
+
+    /// Loads the shrink's result from the campaign directory `root`. If there is none, takes the
+    /// error message from the process output in `output_dir`.
+    fn load_result(&mut self, root: &Path, output_dir: &Path, interrupted: bool) {
+        let dir = root.join(&self.folder);
+        let Some((state, plan)) = shrink::read_progress(&dir) else {
+            let why = read_last_error(output_dir);
+            let why = why.trim_start_matches("error: ").to_owned();
+            self.end = match (interrupted, why.is_empty()) {
+                (true, _) => ShrinkStopReason::Interrupted,
+                (false, true) => ShrinkStopReason::Failed("`squall shrink` wrote no result".into()),
+                (false, false) => ShrinkStopReason::Failed(why),
+            };
+            return;
+        };
+        self.runs = state.runs;
+        self.end = match (state.finished, interrupted, state.before.hits) {
+            (true, ..) => ShrinkStopReason::Finished,
+            (_, true, _) => ShrinkStopReason::Interrupted,
+            (.., 0) => ShrinkStopReason::Gone,
+            _ => ShrinkStopReason::Spent,
+        };
+        let subpath = |name: &str| format!("{}/{name}", self.folder);
+        let others = state.others.into_iter().map(|(group, other)| IncidentalViolation {
+            group,
+            seen: other.seen,
+            folder: other.folder.as_deref().map(subpath),
+        });
+        self.others = others.collect();
+        if state.before.hits == 0 {
+            return;
+        }
+        let example = Some(dir.join(EXAMPLE)).filter(|path| path.is_dir());
+        self.small = Some(MinimisedPlan {
+            command: String::new(),
+            plan: subpath(PLAN),
+            size: describe_size(&plan),
+            faults: plan.schedule.iter().map(describe_fault).collect(),
+            lasts_ms: plan.timing.total_ms(),
+            rate: if state.after.runs > 0 { state.after } else { state.before },
+            witness: example
+                .as_ref()
+                .and_then(|path| read_witness_sentence(&RunDirectory::from_path(path))),
+            shapes: state.witnesses.into_keys().filter(|shape| !shape.is_empty()).collect(),
+            example: example.map(|_| subpath(EXAMPLE)),
+        });
+    }
+
+    /// Prefixes all paths with the campaign directory `root`, so that the user can type them.
+    pub(super) fn with_paths_under(mut self, root: &Path) -> ShrinkRecord {
+        let full_path = |name: &String| root.join(name).display().to_string();
+        let existing_dir =
+            |name: &String| Some(full_path(name)).filter(|path| Path::new(path).is_dir());
+        self.run =
+            self.run.as_ref().and_then(existing_dir).map(|kept| kept_run_path(kept.as_ref()));
+        self.folder = full_path(&self.folder);
+        for other in &mut self.others {
+            other.folder = other.folder.as_ref().and_then(existing_dir);
+        }
+        if let Some(small) = &mut self.small {
+            small.plan = full_path(&small.plan);
+            small.example = small.example.as_ref().and_then(existing_dir);
+            // Plans do not record the campaign's `--program`, so the command must repeat it.
+            let program = self.command.split(' ').rfind(|word| word.starts_with("--program="));
+            let program = program.map(|word| format!(" {word}")).unwrap_or_default();
+            small.command = match self.simulated {
+                true => format!("squall sim {} --runs 100", small.plan),
+                false => format!("squall run --plan {}{program}", small.plan),
+            };
+        }
+        self
+    }
+
+    /// Writes `smaller.txt`, which describes the minimised plan, to the original run's directory.
+    pub(super) fn write_summary_to_run(&self, small: &MinimisedPlan) {
+        let Some(run) = &self.run else { return };
+        let lines = [&small.size].into_iter().chain(&small.faults).chain([&small.command]);
+        let text: String = lines.map(|line| format!("{}\n", escape_text(line))).collect();
+        if let Err(error) = fs::write(Path::new(run).join("smaller.txt"), text) {
+            tracing::warn!(%error, run, "cannot write smaller.txt to the run directory");
+        }
+    }
+
+    /// Explains why shrinking stopped early, or returns `None` if it finished.
+    pub(super) fn explain_early_stop(&self) -> Option<String> {
+        let flag = if self.simulated { " --simulator" } else { "" };
+        let resume_hint = self.run.as_ref().map(|run| {
+            format!("; to continue, run `squall shrink {run}{flag} --to {}`", self.folder)
+        });
+        let resume_hint = resume_hint.unwrap_or_default();
+        Some(match (&self.end, &self.small) {
+            (ShrinkStopReason::Finished, _) => return None,
+            (ShrinkStopReason::Spent, _) => {
+                format!("shrinking ran out of budget, so a smaller plan may exist{resume_hint}")
+            }
+            (ShrinkStopReason::Interrupted, Some(_)) => {
+                format!("the campaign ended before the plan was fully minimized{resume_hint}")
+            }
+            (ShrinkStopReason::Interrupted, None) => {
+                format!("the campaign ended before a smaller plan was found{resume_hint}")
+            }
+            (ShrinkStopReason::Gone, _) => {
+                format!("the failure did not reproduce in {} runs, so it was not shrunk", self.runs)
+            }
+            (ShrinkStopReason::Failed(why), _) => format!("shrinking failed: {why}"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use squall_checker::verdict::Verdict;
+
+    use super::super::store::tests::{sample_manifest, sample_record};
+    use super::*;
+
+    /// Writes the files that an exited `squall shrink` leaves in `root`.
+    fn write_shrink_output(root: &Path, finished: bool, hits: u32) {
+        let words = ["quorum", "--nodes=3", "--time=2s", "--faults=none", "--seed=1"];
+        let plan = plan_from_args(&words.map(str::to_owned)).unwrap();
+        let rate = |hits: u32, runs: u32| json!({"hits": hits, "runs": runs});
+        let state = json!({
+            "squall_shrink": 1, "run": "run", "wanted": "raft: rule", "runs": 9, "steps": [],
+            "before": rate(hits, 3), "after": rate(hits, 4), "finished": finished,
+            "clue": {"proved_ms": null, "key": null},
+            "others": {"raft: other": {"seen": 1, "folder": "others/1"}},
+            "witnesses": {"read # after write #": 2, "": 1},
+        });
+        fs::create_dir_all(root).unwrap();
+        fs::write(root.join("plan.toml"), plan.to_toml()).unwrap();
+        fs::write(root.join("shrink.json"), state.to_string()).unwrap();
+    }
+
+    #[test]
+    fn a_shrink_result_includes_the_command_that_runs_the_plan() {
+        let root = tempfile::tempdir().unwrap();
+        let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        let mut hit = sample_record(3, Verdict::Invalid);
+        hit.words.push("--program=./mine".into());
+        let new = ShrinkRecord::new(&hit, "smaller/search-3".into());
+        let ended =
+            |interrupted| new.clone().record_exit(&store, Duration::from_secs(9), interrupted);
+        write_shrink_output(&root.path().join("smaller/search-3"), true, 2);
+        let done = ended(true);
+        assert_eq!(
+            (&done.end, done.runs, done.goes, done.took_ms),
+            (&ShrinkStopReason::Finished, 9, 1, 9_000)
+        );
+        assert_eq!(done.others[0].folder.as_deref(), Some("smaller/search-3/others/1"));
+        let seen = done.with_paths_under(Path::new("night"));
+        let small = seen.small.unwrap();
+        assert_eq!(
+            small.command,
+            "squall run --plan night/smaller/search-3/plan.toml --program=./mine"
+        );
+        assert_eq!((small.rate.hits, small.shapes.len()), (2, 1));
+        assert!(small.size.starts_with("0 faults, 3 nodes and"), "{}", small.size);
+        write_shrink_output(&root.path().join("smaller/search-3"), false, 0);
+        assert_eq!(
+            (ended(false).end, ended(true).end),
+            (ShrinkStopReason::Gone, ShrinkStopReason::Interrupted)
+        );
+    }
+
+    #[test]
+    fn a_shrink_without_a_result_reports_its_last_output() {
+        let root = tempfile::tempdir().unwrap();
+        let store = CampaignStore::open(root.path(), sample_manifest(0, 1), 1 << 30).unwrap();
+        let new = ShrinkRecord::new(&sample_record(3, Verdict::Invalid), "smaller/search-3".into());
+        fs::create_dir_all(store.shrink_scratch_dir()).unwrap();
+        fs::write(store.shrink_scratch_dir().join("says.txt"), "error: no space\n").unwrap();
+        let ended = |interrupted| new.clone().record_exit(&store, Duration::ZERO, interrupted);
+        let failed = ended(false);
+        assert_eq!(failed.end, ShrinkStopReason::Failed("no space".into()));
+        assert!(!failed.is_resumable(), "it is not tried again");
+        assert!(ended(true).is_resumable());
+    }
+}

@@ -1,0 +1,466 @@
+//! Evaluates the runs of a gate check against its expected verdict and its outage and latency
+//! limits.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+
+use super::file::{ExpectedVerdict, GateCheck, TestedVersion};
+use crate::campaign::compare::{MetricRange, RunMeasurements};
+use crate::report::formatting::plural;
+use crate::report::outages::SLOW_ANSWER_MS;
+use crate::statistics::{median_interval, rate_upper_bound};
+use crate::systems::program::TestedProgram;
+
+/// The outcome of a gate check or of one of its requirements, ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum GateOutcome {
+    /// The runs meet the expectation.
+    Passed,
+    /// The runs are inconclusive.
+    Unknown,
+    /// The runs contradict the expectation.
+    Failed,
+}
+
+/// One requirement of a gate check, with its measurement and outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(crate) struct RequirementResult {
+    pub(crate) asked: String,
+    pub(crate) measured: String,
+    pub(crate) outcome: GateOutcome,
+}
+
+impl RequirementResult {
+    fn new(
+        outcome: GateOutcome,
+        requirement: impl Into<String>,
+        measured: impl Into<String>,
+    ) -> RequirementResult {
+        RequirementResult { asked: requirement.into(), measured: measured.into(), outcome }
+    }
+
+    /// Formats the requirement and its measurement as one sentence.
+    pub(crate) fn reason(&self) -> String {
+        format!("{}: {}", self.asked, self.measured)
+    }
+}
+
+/// The runs of one check.
+#[derive(Debug, Clone, Default)]
+pub(super) struct CheckRuns {
+    pub(super) new: Vec<RunMeasurements>,
+    pub(super) old: Vec<RunMeasurements>,
+    /// Directory of the first run with a violation, for each version.
+    pub(super) examples: Vec<PathBuf>,
+    /// Programs that the new version's runs tested: only one, unless its file was replaced.
+    pub(super) programs: BTreeSet<TestedProgram>,
+    /// Number of runs completed when the time budget ran out, if it did.
+    pub(super) timed_out_after: Option<u32>,
+}
+
+impl CheckRuns {
+    /// Records a run, and remembers its directory if it is its version's first with a violation.
+    pub(super) fn record_run(
+        &mut self,
+        version: TestedVersion,
+        measured: RunMeasurements,
+        dir: &Path,
+    ) {
+        let runs = if version == TestedVersion::New { &mut self.new } else { &mut self.old };
+        let is_first = runs.iter().all(|run| run.violated != Some(true));
+        if measured.violated == Some(true) && is_first {
+            self.examples.push(dir.to_owned());
+        }
+        runs.push(measured);
+    }
+
+    /// Returns whether a version never started and its last two errors match, so that further runs
+    /// would add no information.
+    pub(super) fn has_repeated_start_failure(&self) -> bool {
+        // Ignore digits, since addresses, ports and PIDs differ between runs.
+        let masked_error = |run: &RunMeasurements| {
+            let message = run.unstarted.as_deref().unwrap_or_default();
+            message.replace(|character: char| character.is_ascii_digit(), "")
+        };
+        [&self.new, &self.old].into_iter().any(|runs| {
+            let last_two = runs.iter().rev().take(2).map(masked_error).collect::<Vec<_>>();
+            persistent_start_error(runs).is_some() && last_two[0] == last_two[1]
+        })
+    }
+
+    /// Returns whether any run of the new version had a violation.
+    pub(super) fn has_violation(&self) -> bool {
+        self.new.iter().any(|run| run.violated == Some(true))
+    }
+}
+
+/// Fewest pairs of runs that give a 95 % confidence interval for the median ratio.
+const PAIRS_MIN: u32 = 6;
+
+/// Returns the last startup error if there are at least two runs and none of them started.
+fn persistent_start_error(runs: &[RunMeasurements]) -> Option<&str> {
+    let [.., before, last] = runs else { return None };
+    before.unstarted.as_ref()?;
+    runs.iter().all(|run| run.unstarted.is_some()).then_some(last.unstarted.as_deref())?
+}
+
+/// Extracts one metric from a run, if it was measured.
+type MetricGetter = fn(&RunMeasurements) -> Option<f64>;
+
+const METRICS: [(&str, MetricGetter); 3] = [
+    ("outage", RunMeasurements::worst_outage_ms),
+    ("read p99", |run| run.read.map(|it| it.p99_ms)),
+    ("write p99", |run| run.write.map(|it| it.p99_ms)),
+];
+
+/// Metrics for ratio limits. Outages too short to tell from slow responses count as equal.
+const RATIO_METRICS: [(&str, MetricGetter); 3] = [
+    ("outage", |run| Some(run.worst_outage_ms()?.max(SLOW_ANSWER_MS as f64))),
+    METRICS[1],
+    METRICS[2],
+];
+
+/// Evaluates every requirement of `check`, and returns the worst outcome with all results.
+pub(super) fn evaluate_check(
+    check: &GateCheck,
+    runs: &CheckRuns,
+) -> (GateOutcome, Vec<RequirementResult>) {
+    let mut results = vec![check_safety(check, runs)];
+    if check.upgraded_from().is_some() {
+        let control = check_control_runs(runs);
+        // A violation that also occurs with the old version alone is not blamed on the upgrade.
+        if control.outcome == GateOutcome::Unknown {
+            results[0].outcome = results[0].outcome.min(GateOutcome::Unknown);
+        }
+        results.push(control);
+        results.extend(check_upgrade_completed(runs));
+    }
+    let limits = [check.max_outage_ms, check.max_read_p99_ms, check.max_write_p99_ms];
+    for ((name, metric), limit) in METRICS.into_iter().zip(limits) {
+        let values: Vec<f64> = runs.new.iter().filter_map(metric).collect();
+        results.extend(limit.map(|limit| check_absolute_limit(name, limit, values)));
+    }
+    let ratios = [check.max_outage_ratio, check.max_read_p99_ratio, check.max_write_p99_ratio];
+    let no_old = persistent_start_error(&runs.old);
+    let why = no_old.map(|message| {
+        format!(
+            "failed to start in {} runs, so the versions cannot be compared: {message}",
+            runs.old.len()
+        )
+    });
+    results.extend(
+        why.map(|why| RequirementResult::new(GateOutcome::Unknown, "the old version", why)),
+    );
+    for ((name, metric), limit) in
+        RATIO_METRICS.into_iter().zip(ratios).filter(|_| no_old.is_none())
+    {
+        results.extend(
+            limit.map(|limit| check_ratio_limit(name, limit, metric, runs, check.n_runs())),
+        );
+    }
+    if runs.programs.len() > 1 {
+        let names: Vec<String> = runs.programs.iter().map(TestedProgram::describe).collect();
+        let why = format!("the program changed between runs: {}", names.join("; "));
+        results.push(RequirementResult::new(GateOutcome::Unknown, "same program in all runs", why));
+    }
+    if let Some(done) = runs.timed_out_after {
+        let requirement = plural(check.n_runs().into(), "run");
+        let why = format!("the time budget ran out after {done} of these runs");
+        results.push(RequirementResult::new(GateOutcome::Unknown, requirement, why));
+    }
+    let worst = results.iter().map(|result| result.outcome).max().unwrap_or(GateOutcome::Unknown);
+    (worst, results)
+}
+
+fn check_safety(check: &GateCheck, runs: &CheckRuns) -> RequirementResult {
+    let requirement = match check.expect {
+        ExpectedVerdict::Valid => "no violation",
+        ExpectedVerdict::Invalid => "the known bug is detected",
+    };
+    let (outcome, measured) = safety_outcome(check, runs);
+    RequirementResult::new(outcome, requirement, measured)
+}
+
+fn safety_outcome(check: &GateCheck, runs: &CheckRuns) -> (GateOutcome, String) {
+    let n_runs = runs.new.len();
+    let count = |wanted| runs.new.iter().filter(|run| run.violated == wanted).count();
+    let (broken, valid, undecided) = (count(Some(true)), count(Some(false)), count(None));
+    // The first reason that a run gave for its verdict.
+    let why = runs.new.iter().find_map(|run| run.reason.as_deref());
+    let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+    if let Some(message) = persistent_start_error(&runs.new) {
+        return (
+            GateOutcome::Failed,
+            format!("the program did not start in {n_runs} runs: {message}"),
+        );
+    }
+    match (check.expect, broken, valid) {
+        (_, 0, 0) => (GateOutcome::Unknown, format!("all {undecided} runs were inconclusive{why}")),
+        (ExpectedVerdict::Invalid, 0, _) => {
+            (GateOutcome::Failed, format!("not found in {n_runs} runs"))
+        }
+        (ExpectedVerdict::Invalid, ..) => (GateOutcome::Passed, format!("found in run {n_runs}")),
+        (ExpectedVerdict::Valid, 0, _) if undecided > valid => {
+            (GateOutcome::Unknown, format!("{undecided} of {n_runs} runs were inconclusive{why}"))
+        }
+        (ExpectedVerdict::Valid, 0, _) => {
+            let most = rate_upper_bound(0, valid as u32) * 100.0;
+            // With only a few runs, the bound is too weak to report.
+            let bound = (most < 50.0).then(|| {
+                format!("; with 95 % confidence, fewer than {most:.0} % of runs have a violation")
+            });
+            let runs = plural(valid as u64, "run");
+            (GateOutcome::Passed, format!("none in {runs}{}", bound.unwrap_or_default()))
+        }
+        (ExpectedVerdict::Valid, ..) => {
+            let n_runs = plural(n_runs as u64, "run");
+            (GateOutcome::Failed, format!("{broken} of {n_runs} had a violation"))
+        }
+    }
+}
+
+/// Checks that the old version has no violation under the restarts of an upgrade. Otherwise the
+/// upgrade runs are no evidence about the new version.
+fn check_control_runs(runs: &CheckRuns) -> RequirementResult {
+    let count = |wanted| runs.old.iter().filter(|run| run.violated == Some(wanted)).count();
+    let (outcome, measured) = match (count(true), count(false)) {
+        (0, 0) => (GateOutcome::Unknown, "the runs were inconclusive".to_owned()),
+        (0, valid) => {
+            (GateOutcome::Passed, format!("no violation in {}", plural(valid as u64, "run")))
+        }
+        (broken, _) => {
+            let runs = plural(runs.old.len() as u64, "run");
+            (GateOutcome::Unknown, format!("{broken} of {runs} had a violation"))
+        }
+    };
+    RequirementResult::new(outcome, "control runs with only the old version", measured)
+}
+
+/// Returns an inconclusive result if every run left some nodes un-upgraded and found no violation.
+fn check_upgrade_completed(runs: &CheckRuns) -> Option<RequirementResult> {
+    let is_partial = |run: &RunMeasurements| run.skipped > 0 && run.violated != Some(true);
+    let is_conclusive = |run: &RunMeasurements| run.skipped == 0 || run.violated == Some(true);
+    let why =
+        "some restarts were scheduled after the end of the fault phase; use a longer `--time`";
+    let all = &runs.new;
+    (all.iter().any(is_partial) && !all.iter().any(is_conclusive))
+        .then(|| RequirementResult::new(GateOutcome::Unknown, "all nodes upgraded", why))
+}
+
+/// Checks an absolute limit: passes if all runs meet it, and fails if all runs exceed it.
+fn check_absolute_limit(name: &str, limit_ms: f64, values: Vec<f64>) -> RequirementResult {
+    let requirement = format!("{name} at most {limit_ms:.0} ms");
+    let (all, kept) = (values.len(), values.iter().filter(|&&it| it <= limit_ms).count());
+    let Some(MetricRange { least, most, .. }) = MetricRange::from_values(values) else {
+        return RequirementResult::new(
+            GateOutcome::Unknown,
+            requirement,
+            "no run produced a measurement",
+        );
+    };
+    let mut measured = format!("{least:.0} to {most:.0} ms");
+    let outcome = compare_to_limit((least, most), limit_ms);
+    if outcome == GateOutcome::Unknown {
+        let passes = format!("a limit of {:.0} ms would pass", most.ceil());
+        measured += &format!(
+            "; {kept} of {all} runs met the limit and {} exceeded it. Passing requires every run \
+             to meet the limit, so adding runs will not help. Either raise the limit ({passes}) \
+             or set `against` to compare with the old version",
+            all - kept
+        );
+    }
+    RequirementResult::new(outcome, requirement, measured)
+}
+
+/// Passes an interval that lies entirely within `limit`, and fails one entirely above it.
+fn compare_to_limit((from, to): (f64, f64), limit: f64) -> GateOutcome {
+    match (from > limit, to <= limit) {
+        (true, _) => GateOutcome::Failed,
+        (_, true) => GateOutcome::Passed,
+        _ => GateOutcome::Unknown,
+    }
+}
+
+/// Checks a limit on the median ratio of new to old version, over pairs of runs with the same seed.
+fn check_ratio_limit(
+    name: &str,
+    limit: f64,
+    metric: MetricGetter,
+    runs: &CheckRuns,
+    planned: u32,
+) -> RequirementResult {
+    let requirement = format!("{name} at most {limit:.2} times that of the old version");
+    let pairs = runs.new.iter().zip(&runs.old);
+    let ratio =
+        |(new, old): (&RunMeasurements, &RunMeasurements)| Some(metric(new)? / metric(old)?);
+    let ratios: Vec<f64> = pairs.filter_map(ratio).filter(|ratio| ratio.is_finite()).collect();
+    match median_interval(&ratios) {
+        Some((from, to)) => {
+            let measured = format!("{from:.2} to {to:.2} times (95 % confidence interval)");
+            RequirementResult::new(compare_to_limit((from, to), limit), requirement, measured)
+        }
+        None => {
+            // Some runs may have produced no measurement.
+            let n_missing = PAIRS_MIN.saturating_sub(ratios.len() as u32);
+            let measured = format!(
+                "only {} of {planned} pairs of runs produced a measurement, too few for a ratio; \
+                 set `runs` to {} or more",
+                ratios.len(),
+                planned + n_missing
+            );
+            RequirementResult::new(GateOutcome::Unknown, requirement, measured)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file::GateFile;
+    use super::*;
+
+    fn measured_run(violated: Option<bool>, outage_ms: f64) -> RunMeasurements {
+        let (read_outage_ms, write_outage_ms) = (Some(0.0), Some(outage_ms));
+        RunMeasurements { violated, read_outage_ms, write_outage_ms, ..RunMeasurements::default() }
+    }
+
+    fn parse_check(extra_toml: &str) -> GateCheck {
+        let text =
+            format!("squall_gate = 1\n[[check]]\nname = \"x\"\nrun = \"raft\"\n{extra_toml}");
+        GateFile::from_toml(&text).expect("a gate").checks.remove(0)
+    }
+
+    fn outcome(expect: &str, new: &[RunMeasurements]) -> GateOutcome {
+        let check = parse_check(&format!("expect = \"{expect}\"\nmax_outage_ms = 500"));
+        evaluate_check(&check, &CheckRuns { new: new.to_vec(), ..CheckRuns::default() }).0
+    }
+
+    #[test]
+    fn one_violation_decides_the_safety_outcome() {
+        let good = || measured_run(Some(false), 100.0);
+        let bad = || measured_run(Some(true), 100.0);
+        assert_eq!(outcome("valid", &[good(), good()]), GateOutcome::Passed);
+        assert_eq!(outcome("valid", &[good(), bad()]), GateOutcome::Failed);
+        assert_eq!(outcome("valid", &[measured_run(None, 100.0)]), GateOutcome::Unknown);
+        assert_eq!(outcome("invalid", &[good(), good()]), GateOutcome::Failed, "nothing is found");
+        assert_eq!(outcome("invalid", &[good(), bad()]), GateOutcome::Passed);
+    }
+
+    #[test]
+    fn a_limit_that_only_some_runs_meet_is_inconclusive() {
+        let of = |outages: &[f64]| {
+            let runs: Vec<RunMeasurements> =
+                outages.iter().map(|it| measured_run(Some(false), *it)).collect();
+            outcome("valid", &runs)
+        };
+        assert_eq!(of(&[300.0, 499.0, 500.0]), GateOutcome::Passed);
+        assert_eq!(of(&[501.0, 900.0]), GateOutcome::Failed);
+        assert_eq!(of(&[300.0, 501.0]), GateOutcome::Unknown);
+        assert_eq!(of(&[f64::INFINITY]), GateOutcome::Failed, "nothing was served any more");
+    }
+
+    #[test]
+    fn a_version_that_never_starts_fails_with_its_startup_error() {
+        let unstarted = |message: &str| RunMeasurements {
+            unstarted: Some(message.into()),
+            ..RunMeasurements::default()
+        };
+        let evaluate = |expect: &str, new: Vec<RunMeasurements>| {
+            let runs = CheckRuns { new, ..CheckRuns::default() };
+            let (outcome, reasons) =
+                evaluate_check(&parse_check(&format!("expect = \"{expect}\"")), &runs);
+            (outcome, reasons[0].reason(), runs.has_repeated_start_failure())
+        };
+        let twice = || vec![unstarted("n1 has no licence"), unstarted("n3 has no licence")];
+        for expect in ["valid", "invalid"] {
+            let (outcome, reason, alike) = evaluate(expect, twice());
+            assert_eq!((outcome, alike), (GateOutcome::Failed, true));
+            assert!(reason.ends_with("2 runs: n3 has no licence"), "{reason}");
+        }
+        let runs = CheckRuns {
+            new: vec![measured_run(Some(false), 1.0); 2],
+            old: twice(),
+            ..CheckRuns::default()
+        };
+        let (outcome, reasons) =
+            evaluate_check(&parse_check("against = \"/bin/sh\"\nmax_outage_ratio = 2"), &runs);
+        assert_eq!(
+            (outcome, reasons.len(), runs.has_repeated_start_failure()),
+            (GateOutcome::Unknown, 2, true)
+        );
+        assert!(
+            reasons[1].measured.ends_with("the versions cannot be compared: n3 has no licence"),
+            "{reasons:?}"
+        );
+        let others = vec![unstarted("port taken"), unstarted("no licence")];
+        assert!(!evaluate("valid", others).2, "the next run may say more");
+        // A version that sometimes starts does not fail under this rule.
+        let sometimes = [twice(), vec![measured_run(Some(false), 1.0)]].concat();
+        assert_eq!(evaluate("valid", sometimes).0, GateOutcome::Unknown);
+        assert_eq!(evaluate("valid", vec![unstarted("x")]).0, GateOutcome::Unknown);
+    }
+
+    #[test]
+    fn an_inconclusive_limit_suggests_one_that_would_pass() {
+        let RequirementResult { outcome, measured, .. } =
+            check_absolute_limit("outage", 500.0, vec![300.0, 501.2, 400.0]);
+        assert_eq!(outcome, GateOutcome::Unknown);
+        assert!(measured.contains("2 of 3 runs met the limit and 1 exceeded it"), "{measured}");
+        assert!(measured.contains("a limit of 502 ms would pass"), "{measured}");
+    }
+
+    #[test]
+    fn a_ratio_needs_six_pairs() {
+        let limit = |ratios: &[f64], limit: f64| {
+            let runs = |of: fn(f64) -> f64| {
+                ratios.iter().map(|ratio| measured_run(Some(false), of(*ratio))).collect::<Vec<_>>()
+            };
+            let runs = CheckRuns {
+                new: runs(|it| it * 100.0),
+                old: runs(|_| 100.0),
+                ..CheckRuns::default()
+            };
+            check_ratio_limit("outage", limit, METRICS[0].1, &runs, 6).outcome
+        };
+        let slower = [1.3, 1.4, 1.5, 1.3, 1.6, 1.4];
+        assert_eq!(limit(&slower, 1.2), GateOutcome::Failed);
+        assert_eq!(limit(&slower, 1.7), GateOutcome::Passed);
+        assert_eq!(limit(&slower, 1.45), GateOutcome::Unknown);
+        assert_eq!(limit(&slower[1..], 1.2), GateOutcome::Unknown, "five may be chance");
+    }
+
+    #[test]
+    fn a_failing_control_makes_the_upgrade_inconclusive() {
+        let mut check = parse_check("");
+        check.run = "raft --upgrade-from /old".into();
+        let evaluate = |new, old| {
+            let runs = |violated| vec![measured_run(Some(violated), 1.0)];
+            evaluate_check(
+                &check,
+                &CheckRuns { new: runs(new), old: runs(old), ..CheckRuns::default() },
+            )
+            .0
+        };
+        assert_eq!(
+            (evaluate(false, false), evaluate(true, false)),
+            (GateOutcome::Passed, GateOutcome::Failed)
+        );
+        assert_eq!(
+            (evaluate(false, true), evaluate(true, true)),
+            (GateOutcome::Unknown, GateOutcome::Unknown)
+        );
+        let partial = RunMeasurements { skipped: 1, ..measured_run(Some(false), 1.0) };
+        let runs = CheckRuns {
+            new: vec![partial],
+            old: vec![measured_run(Some(false), 1.0)],
+            ..CheckRuns::default()
+        };
+        assert_eq!(
+            evaluate_check(&check, &runs).0,
+            GateOutcome::Unknown,
+            "a node was not upgraded"
+        );
+    }
+}

@@ -1,0 +1,358 @@
+//! Drives the shrink search with real or simulated runs, within a budget of time and runs.
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use serde_json::Value;
+
+use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
+use super::{CandidateResult, PlanCut, ShrinkHint, ShrinkOracle, shrink_plan};
+use crate::campaign::{AttemptOutcome, Reproducer, ReproductionAttempt};
+use crate::codec;
+use crate::plan::Plan;
+use crate::report::stdout;
+use crate::results::RunDirectory;
+use crate::results::saved_verdict::read_witness_sentence;
+
+/// Reproductions after which the rate is known well enough to start the search.
+const INITIAL_HITS: u32 = 2;
+
+/// Runs allowed for the initial hits. Fewer than two hits mean a rate below 5 %, at which the
+/// search takes too long.
+const INITIAL_RUNS_MAX: u32 = 40;
+
+/// Runs of each event-triggered variant of the plan before the next variant is tried.
+const RUNS_PER_VARIANT: u32 = 6;
+
+/// Multiplier for run limits in the simulator, where runs are cheap.
+const SIMULATED_FACTOR: u32 = 25;
+
+/// Fresh runs of the minimised plan that measure its reproduction rate.
+const FINAL_RUNS: u32 = 20;
+
+/// Minimum number of final runs on a small budget, of which they otherwise get at most a third.
+const FINAL_RUNS_MIN: u32 = 2;
+
+/// Interval between progress messages.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The run to shrink, and the budget for shrinking it.
+pub(crate) struct Options {
+    /// Name of the original run.
+    pub(crate) run: String,
+    pub(crate) plan: Plan,
+    /// Variants of the plan with event-triggered faults, tried if the violation rarely reproduces.
+    pub(crate) triggered: Vec<Plan>,
+    /// Name of the failure group to reproduce.
+    pub(crate) target_group: String,
+    pub(crate) hint: ShrinkHint,
+    /// Extra arguments passed to every run.
+    pub(crate) run_args: Vec<OsString>,
+    /// Whether all runs are simulated.
+    pub(crate) simulated: bool,
+    pub(crate) out_dir: PathBuf,
+    pub(crate) budget: Duration,
+    /// Optional limit on the number of runs, in addition to the time budget.
+    pub(crate) runs: Option<u32>,
+    /// Number of concurrent runs.
+    pub(crate) jobs: u32,
+}
+
+/// The result of a shrink session.
+pub(crate) struct ShrinkResult {
+    pub(crate) plan: Plan,
+    pub(crate) state: ShrinkState,
+    /// Path of the minimised plan.
+    pub(crate) file: PathBuf,
+    /// Directory of the last run that reproduced the violation.
+    pub(crate) example: Option<RunDirectory>,
+    /// Arguments of `squall run` that select the program, if it is not the default.
+    pub(crate) run_args: Vec<OsString>,
+    /// Whether all runs were simulated.
+    pub(crate) simulated: bool,
+    /// Whether the user interrupted shrinking.
+    pub(crate) interrupted: bool,
+    pub(crate) elapsed: Duration,
+}
+
+/// Shrinks a run, resuming from any progress saved in the output directory.
+///
+/// # Errors
+/// Fails if runs cannot be started or the directory cannot be written.
+pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
+    let (store, before) = ShrinkStore::open(&options.out_dir, &options.run, &options.target_group)?;
+    let reproducer =
+        Reproducer::new(&options.out_dir, options.run_args.clone(), options.target_group.clone())?;
+    let reproducer = if options.simulated { reproducer.with_simulator() } else { reproducer };
+    let began = Instant::now();
+    let mut session = ShrinkSession {
+        reproducer,
+        store,
+        budget: options.budget,
+        runs: 0,
+        runs_max: options.runs.unwrap_or(u32::MAX),
+        jobs: options.jobs,
+        factor: if options.simulated { SIMULATED_FACTOR } else { 1 },
+        started: began,
+        next_progress_at: PROGRESS_INTERVAL,
+        recent_durations: VecDeque::new(),
+        interrupted: false,
+    };
+    let plan = match before {
+        Some(plan) if session.store.state.before.hits > 0 => {
+            let steps = session.store.state.steps.len();
+            stdout::print_note(&format!(
+                "resuming after {steps} steps in {}",
+                options.out_dir.display()
+            ));
+            plan
+        }
+        _ => session.choose_initial_plan(options)?,
+    };
+    let plan = session.search_and_measure(plan)?;
+    session.reproducer.remove_run_dirs();
+    session.store.save_state()?;
+    session.store.annotate_plan_file(&plan)?;
+    Ok(ShrinkResult {
+        plan,
+        file: session.store.plan_path(),
+        example: session.store.example(),
+        run_args: options.run_args.clone(),
+        simulated: options.simulated,
+        state: session.store.state,
+        interrupted: session.interrupted,
+        elapsed: began.elapsed(),
+    })
+}
+
+struct ShrinkSession {
+    reproducer: Reproducer,
+    store: ShrinkStore,
+    budget: Duration,
+    /// Number of runs in this session.
+    runs: u32,
+    runs_max: u32,
+    jobs: u32,
+    /// Multiplier for run limits; 1 for real processes.
+    factor: u32,
+    started: Instant,
+    next_progress_at: Duration,
+    /// Durations of the most recent runs.
+    recent_durations: VecDeque<Duration>,
+    interrupted: bool,
+}
+
+impl ShrinkSession {
+    /// Measures the initial reproduction rate, and returns the plan variant that reproduces best.
+    fn choose_initial_plan(&mut self, options: &Options) -> Result<Plan> {
+        self.store.state.clue = options.hint.clone();
+        let few = if options.triggered.is_empty() {
+            INITIAL_RUNS_MAX * self.factor
+        } else {
+            RUNS_PER_VARIANT
+        };
+        let mut best = (options.plan.clone(), self.measure_rate(&options.plan, INITIAL_HITS, few)?);
+        for triggered in &options.triggered {
+            if best.1.hits >= INITIAL_HITS || self.interrupted {
+                break;
+            }
+            let seen = best.1.describe();
+            stdout::print_note(&format!(
+                "the violation reproduced in {seen}; now trying different trigger events for the \
+                 faults"
+            ));
+            let rate = self.measure_rate(triggered, INITIAL_HITS, RUNS_PER_VARIANT)?;
+            // The same number of hits in fewer runs is a higher rate.
+            if (rate.hits, best.1.runs) > (best.1.hits, rate.runs) {
+                best = (triggered.clone(), rate);
+            }
+        }
+        if best.1.hits == 0 && !options.triggered.is_empty() && !self.interrupted {
+            let more = self.measure_rate(&options.plan, INITIAL_HITS, INITIAL_RUNS_MAX)?;
+            let runs = best.1.runs + more.runs;
+            best = (options.plan.clone(), ReproductionRate { hits: more.hits, runs });
+        }
+        let (plan, rate) = best;
+        self.store.state.before = rate;
+        if rate.hits > 0 {
+            stdout::print_note(&format!("the violation reproduced in {}", rate.describe()));
+        }
+        self.store.save_initial_plan(&plan)?;
+        Ok(plan)
+    }
+
+    /// Runs the search, then measures the reproduction rate of the resulting plan.
+    fn search_and_measure(&mut self, mut plan: Plan) -> Result<Plan> {
+        let before = self.store.state.before;
+        if before.hits == 0 || self.interrupted {
+            return Ok(plan);
+        }
+        if !self.store.state.finished {
+            let hint = self.store.state.clue.clone();
+            let (finished, smaller) = shrink_plan(plan, hint, (before.hits, before.runs), self)?;
+            plan = smaller;
+            self.store.state.finished = finished;
+            self.store.state.after = ReproductionRate::default();
+            self.store.save_state()?;
+        }
+        let last = FINAL_RUNS * self.factor;
+        while !self.interrupted && self.store.state.after.runs < last {
+            let rate = self.measure_rate(&plan, u32::MAX, last)?;
+            self.store.state.after = rate;
+            // If the budget ran out after a few runs, their misses are no evidence against the
+            // plan.
+            if rate.hits > 0 || rate.runs < last || self.interrupted {
+                break;
+            }
+            // This plan failed once but hardly reproduces, so the previous step is more useful.
+            let Some(larger) = self.store.undo_step()? else { break };
+            stdout::print_note(
+                "the smallest plan did not reproduce the violation; measuring the failure rate of \
+                 the previous, larger plan instead",
+            );
+            self.store.state.after = ReproductionRate::default();
+            plan = larger;
+        }
+        Ok(plan)
+    }
+
+    /// Runs `plan` until it has failed `hits` times, `runs` runs are done or the budget is spent.
+    fn measure_rate(&mut self, plan: &Plan, hits: u32, runs: u32) -> Result<ReproductionRate> {
+        let mut rate = ReproductionRate::default();
+        // Inconclusive runs do not count towards the rate, so bound the attempts separately.
+        for tries in 0..2 * runs {
+            let is_late = tries > 0 && self.started.elapsed() >= self.budget;
+            let left = self.runs_max.saturating_sub(self.runs);
+            if rate.hits >= hits || rate.runs >= runs || is_late || left == 0 {
+                break;
+            }
+            let jobs = self.jobs.min(runs - rate.runs).min(left);
+            let Some(all) = self.run_batch(plan, jobs)? else { break };
+            let count =
+                |is: fn(&AttemptOutcome) -> bool| all.iter().filter(|(seen, _)| is(seen)).count();
+            rate.runs += count(|seen| *seen != AttemptOutcome::Inconclusive) as u32;
+            rate.hits += count(|seen| *seen == AttemptOutcome::Hit) as u32;
+        }
+        Ok(rate)
+    }
+
+    /// Executes `jobs` concurrent runs, and returns the outcome and shrink hint of each.
+    fn run_batch(
+        &mut self,
+        plan: &Plan,
+        jobs: u32,
+    ) -> Result<Option<Vec<(AttemptOutcome, ShrinkHint)>>> {
+        let began = Instant::now();
+        let Some(attempts) = self.reproducer.run_concurrently(plan, jobs)? else {
+            self.interrupted = true;
+            return Ok(None);
+        };
+        self.store.state.runs += jobs;
+        self.runs += jobs;
+        self.recent_durations.push_front(began.elapsed() / jobs);
+        self.recent_durations.truncate(5);
+        let seen = attempts
+            .into_iter()
+            .map(|attempt| self.record_attempt(attempt))
+            .collect::<Result<_>>()?;
+        self.report_progress();
+        Ok(Some(seen))
+    }
+
+    /// Records the outcome of a run, and keeps its directory if it is a useful example.
+    fn record_attempt(
+        &mut self,
+        attempt: ReproductionAttempt,
+    ) -> Result<(AttemptOutcome, ShrinkHint)> {
+        let ReproductionAttempt { outcome: seen, dir, last_error: last_words } = attempt;
+        let hint = dir.as_ref().map(ShrinkHint::from_run).unwrap_or_default();
+        match (&seen, &dir) {
+            (AttemptOutcome::Hit, Some(dir)) => {
+                self.store.record_witness(read_witness_sentence(dir).as_deref());
+                self.store.save_example(dir);
+            }
+            (AttemptOutcome::Other(group), dir)
+                if self.store.record_other_violation(group, dir.as_ref())? =>
+            {
+                stdout::print_note(&format!("found a different violation: {group}"));
+            }
+            (AttemptOutcome::Inconclusive, None) if !last_words.is_empty() => {
+                stdout::print_note(&last_words)
+            }
+            _ => {}
+        }
+        Ok((seen, hint))
+    }
+
+    fn report_progress(&mut self) {
+        let elapsed = self.started.elapsed();
+        if elapsed >= self.next_progress_at {
+            self.next_progress_at = elapsed + PROGRESS_INTERVAL;
+            let (minutes, runs) = (elapsed.as_secs() / 60, self.store.state.runs);
+            stdout::print_note(&format!("{minutes:>4} min  {runs} runs"));
+        }
+    }
+
+    /// Returns whether the budget allows another search run, besides the final measurement.
+    fn has_budget(&self) -> bool {
+        let total: Duration = self.recent_durations.iter().sum();
+        let average = total / u32::try_from(self.recent_durations.len().max(1)).unwrap_or(1);
+        let in_budget = self.budget.as_millis() / average.as_millis().max(1);
+        let in_budget = u32::try_from(in_budget).unwrap_or(u32::MAX).min(self.runs_max);
+        let last = (in_budget / 3).clamp(FINAL_RUNS_MIN, FINAL_RUNS * self.factor);
+        self.started.elapsed() + average * (last + 1) < self.budget
+            && self.runs.saturating_add(self.jobs + last) <= self.runs_max
+    }
+}
+
+impl ShrinkOracle for ShrinkSession {
+    fn test_plan(&mut self, plan: &Plan) -> Result<Option<CandidateResult>> {
+        if !self.has_budget() {
+            return Ok(None);
+        }
+        let Some(all) = self.run_batch(plan, self.jobs)? else { return Ok(None) };
+        let hit = all.into_iter().find(|(seen, _)| *seen == AttemptOutcome::Hit);
+        Ok(Some(
+            hit.map_or(CandidateResult::Miss(self.jobs), |(_, hint)| CandidateResult::Hit(hint)),
+        ))
+    }
+
+    fn save_step(&mut self, plan: &Plan, left_out: &[PlanCut]) -> Result<()> {
+        let what: Vec<String> = left_out.iter().map(ToString::to_string).collect();
+        stdout::print_note(&format!(
+            "run {}: the violation still reproduces after removing {}",
+            self.store.state.runs,
+            what.join(", ")
+        ));
+        self.store.save_step(plan, left_out)
+    }
+}
+
+impl ShrinkHint {
+    /// Extracts the hint from a failed run's directory. The hint is empty if the witness has no
+    /// operations.
+    pub(crate) fn from_run(dir: &RunDirectory) -> ShrinkHint {
+        let lines = |path: PathBuf| {
+            let text = fs::read_to_string(path).unwrap_or_default();
+            let lines = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            lines.collect::<Vec<_>>()
+        };
+        let times = lines(dir.witness_history());
+        let last_ns = times.iter().filter_map(|line| line["time"].as_u64()).max();
+        let is_begin = |line: &&Value| line["value"]["name"] == "warm-up";
+        let history = last_ns.map(|_| lines(dir.history())).unwrap_or_default();
+        let began_ns = history.iter().find(is_begin).and_then(|line| line["time"].as_u64());
+        let verdict = fs::read_to_string(dir.verdict()).unwrap_or_default();
+        let verdict: Value = codec::from_json(&verdict).unwrap_or_default();
+        ShrinkHint {
+            proved_ms: last_ns
+                .zip(began_ns)
+                .map(|(last, began)| last.saturating_sub(began).div_ceil(1_000_000)),
+            key: verdict["witness"]["key"].as_str().map(str::to_owned),
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! Summarises one campaign for trend analysis: what it tested, how often, and which failures it
+//! found.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+use squall_checker::verdict::Verdict;
+
+use crate::campaign::fuzz::{
+    BatchPurpose, BatchRecord, CampaignManifest, CampaignRecords, CampaignResult, FailureGroup,
+    RunPurpose, RunRecord, read_shards, report,
+};
+use crate::options::plan::is_cluster_file;
+use crate::results::coverage;
+use crate::results::group::stable_group_id;
+use crate::systems::cluster_file::ClusterFileSettings;
+
+/// The summary of a campaign that trend analysis needs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CampaignDigest {
+    /// Campaign directory relative to the archive root; empty if it is the root itself.
+    pub(crate) folder: String,
+    /// Start time in Unix seconds, or the end time for campaigns of earlier releases.
+    pub(crate) at_s: u64,
+    /// Campaign seed, which also identifies directories that hold the same campaign.
+    pub(crate) seed: u64,
+    pub(crate) verdict: Verdict,
+    /// Short description of the result.
+    pub(crate) headline: String,
+    /// Options of every run, except `--program`. A failure may depend on these options.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) with: Option<String>,
+    /// Run counts by system name.
+    pub(crate) tested: BTreeMap<String, TestedSystem>,
+    pub(crate) found: Vec<ObservedFailure>,
+    /// Number of valid reproduction attempts, by the hash of the failure they tried to reproduce.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) clean_again: BTreeMap<String, u32>,
+}
+
+/// The runs of one system in a campaign.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TestedSystem {
+    /// Tested releases, such as `etcd 3.5.0`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) releases: BTreeSet<String>,
+    /// Valid unguided runs. Invalid runs do not count, since one violation may mask another.
+    pub(crate) valid: u32,
+    /// Number of simulated batches (a hundred runs each) in which most runs were valid.
+    #[serde(default)]
+    pub(crate) simulated: u32,
+}
+
+/// A failure observed in one campaign.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ObservedFailure {
+    /// Identity of the failure, independent of how a release words its message.
+    pub(crate) id: String,
+    /// Names of the failure's groups in this campaign.
+    pub(crate) names: BTreeSet<String>,
+    /// One-sentence description of the failure.
+    pub(crate) sentence: String,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) releases: BTreeSet<String>,
+    /// Number of unguided runs that had the failure.
+    pub(crate) hits: u32,
+    /// Number of simulated batches that had the failure.
+    #[serde(default)]
+    pub(crate) simulated: u32,
+    /// Number of reproduction attempts and other targeted runs that had the failure.
+    #[serde(default)]
+    pub(crate) again: u32,
+    pub(crate) example: FailureExample,
+}
+
+/// The command, run and plan with which to reproduce or inspect a failure.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct FailureExample {
+    /// Command that reproduces the failure.
+    pub(crate) command: String,
+    /// Reproduction rate as `(hits, runs)`.
+    pub(crate) came: (u32, u32),
+    /// Directory of a failed run, relative to the archive root.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) run: Option<String>,
+    /// Path and size description of the minimised plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) plan: Option<(String, String)>,
+}
+
+impl CampaignDigest {
+    /// Summarises the campaign whose shards are in `shard_dirs`. `root` is the archive root.
+    ///
+    /// # Errors
+    /// Fails if a shard is unreadable or was written by a later release.
+    pub(super) fn read(root: &Path, shard_dirs: &[PathBuf]) -> Result<CampaignDigest> {
+        let (manifests, lines) = read_shards(shard_dirs)?;
+        let all = (lines.records.values(), lines.batches.values());
+        let shrinks: Vec<_> = lines.shrinks.values().cloned().collect();
+        let result = CampaignResult::from_records(&manifests, all, None)
+            .with_shrinks(&shrinks, manifests.iter().all(|manifest| manifest.complete))
+            .with_known_failures(lines.known.clone(), lines.records.values())
+            .with_damaged_lines(&lines.damaged)
+            .with_summaries();
+        let manifest = &manifests[0];
+        let dir = match shard_dirs {
+            [one] => relative_path(root, one),
+            _ => relative_path(root, shard_dirs[0].parent().unwrap_or(root)),
+        };
+        let mut digest = CampaignDigest {
+            folder: dir,
+            at_s: 0,
+            seed: manifest.seed,
+            verdict: result.verdict,
+            headline: report::headline(&result),
+            with: Some(options_without_program(&manifest.with)),
+            tested: BTreeMap::new(),
+            found: Vec::new(),
+            clean_again: BTreeMap::new(),
+        };
+        let names = SystemNames::from_lines(&lines);
+        for record in lines.records.values() {
+            digest.add_run(record, manifest, &names, &lines);
+        }
+        for batch in lines.batches.values().filter(|batch| batch.task != BatchPurpose::Canary) {
+            digest.add_batch(batch, manifest);
+        }
+        for group in &result.groups {
+            let failure = digest.failure_entry(&group.name);
+            failure.sentence = group.summary();
+            let example = FailureExample::from_group(root, group);
+            if example.rank() > failure.example.rank() {
+                failure.example = example;
+            }
+        }
+        Ok(digest)
+    }
+
+    pub(super) fn failure_entry(&mut self, name: &str) -> &mut ObservedFailure {
+        let id = stable_group_id(name);
+        let index = self.found.iter().position(|failure| failure.id == id).unwrap_or_else(|| {
+            self.found.push(ObservedFailure { id, ..ObservedFailure::default() });
+            self.found.len() - 1
+        });
+        let failure = &mut self.found[index];
+        failure.names.insert(name.to_owned());
+        failure
+    }
+
+    fn add_run(
+        &mut self,
+        record: &RunRecord,
+        manifest: &CampaignManifest,
+        names: &SystemNames<'_>,
+        lines: &CampaignRecords,
+    ) {
+        if record.why == RunPurpose::Canary {
+            return;
+        }
+        let release = tested_release(record, manifest);
+        let is_valid = record.verdict == Some(Verdict::Valid);
+        if record.why == RunPurpose::Search {
+            let tested = self.tested.entry(names.name_for_run(record)).or_default();
+            tested.releases.extend(release.clone());
+            tested.valid += u32::from(is_valid && record.is_random_sample());
+        }
+        if let Some(name) = &record.group {
+            let failure = self.failure_entry(name);
+            failure.releases.extend(release);
+            failure.hits += u32::from(record.is_random_sample());
+            failure.again += u32::from(!record.is_random_sample());
+        } else if is_valid && let Some(hash) = target_failure_hash(record, lines) {
+            *self.clean_again.entry(hash).or_default() += 1;
+        }
+    }
+
+    fn add_batch(&mut self, batch: &BatchRecord, manifest: &CampaignManifest) {
+        let is_sample = batch.task == BatchPurpose::Search && !batch.guided;
+        for (system, counts) in batch.systems.iter().filter(|_| is_sample) {
+            let tested = self.tested.entry(system.clone()).or_default();
+            tested.releases.insert(format!("{system} {}", manifest.version));
+            tested.simulated += u32::from(counts.valid * 2 > counts.n_runs());
+        }
+        let names: BTreeSet<&str> = batch.hits.iter().map(|hit| hit.group.as_str()).collect();
+        for name in names {
+            let system = name.split(": ").next().unwrap_or_default().to_owned();
+            let failure = self.failure_entry(name);
+            failure.releases.insert(format!("{system} {}", manifest.version));
+            failure.simulated += u32::from(is_sample);
+        }
+    }
+}
+
+impl FailureExample {
+    fn from_group(root: &Path, group: &FailureGroup) -> FailureExample {
+        let small = group.small.as_ref();
+        let small_run = small.and_then(|small| small.example.as_ref());
+        let run = group.folder.as_ref().or(small_run);
+        FailureExample {
+            command: group.reproduce_command().0,
+            came: group.again,
+            run: run.map(|run| relative_path(root, Path::new(run))),
+            plan: small
+                .map(|small| (relative_path(root, Path::new(&small.plan)), small.size.clone())),
+        }
+    }
+
+    /// Returns a sort key that prefers a minimised plan, then a kept run, then a high reproduction
+    /// rate.
+    pub(super) fn rank(&self) -> (bool, bool, u32, bool) {
+        let (came, tried) = self.came;
+        let percent = (came * 100).checked_div(tried).unwrap_or(0);
+        (self.plan.is_some(), self.run.is_some(), percent, !self.command.is_empty())
+    }
+}
+
+/// Maps each system argument to the name that failure groups use for it. The path of a cluster file
+/// may be relative to another directory, so the file cannot always be read.
+struct SystemNames<'a>(BTreeMap<&'a str, &'a str>);
+
+impl<'a> SystemNames<'a> {
+    fn from_lines(lines: &'a CampaignRecords) -> SystemNames<'a> {
+        let named = |record: &'a RunRecord| {
+            let name = record.group.as_deref()?.split(": ").next()?;
+            Some((record.system(), name))
+        };
+        SystemNames(lines.records.values().filter_map(named).collect())
+    }
+
+    fn name_for_run(&self, record: &RunRecord) -> String {
+        let system = record.system();
+        // A release looks like `mystore, build 2d051a78` or `mystore (version 7)`.
+        let reported = record.release.split([',', ' ']).next().filter(|name| !name.is_empty());
+        match self.0.get(system).copied().or(reported) {
+            Some(name) => name.to_owned(),
+            None if is_cluster_file(system) => {
+                ClusterFileSettings::name_for_path(Path::new(system))
+            }
+            None => system.to_owned(),
+        }
+    }
+}
+
+/// Describes the release that a run tested, if it is known.
+fn tested_release(record: &RunRecord, manifest: &CampaignManifest) -> Option<String> {
+    let commit = manifest.began.commit.as_deref().map(|commit| commit.get(..8).unwrap_or(commit));
+    match (record.release.as_str(), commit) {
+        ("", commit) if is_cluster_file(record.system()) => commit.map(|it| format!("commit {it}")),
+        ("", _) => Some(format!("{} {}", record.system(), manifest.version)),
+        (release, Some(commit)) if is_cluster_file(record.system()) => {
+            Some(format!("{release}, commit {commit}"))
+        }
+        (release, _) => Some(release.to_owned()),
+    }
+}
+
+/// Returns the hash of the failure that a run tried to reproduce, if any.
+fn target_failure_hash(record: &RunRecord, lines: &CampaignRecords) -> Option<String> {
+    match record.why {
+        RunPurpose::Corpus => {
+            let file = record.plan_file()?.file_name()?.to_str()?;
+            file.strip_prefix("failed-")?.split('-').next().map(str::to_owned)
+        }
+        RunPurpose::Again => {
+            let mut all = lines.records.values().filter(|first| first.number == record.number);
+            let first = all.find(|first| first.why.yields_findings() && first.group.is_some())?;
+            first.group.as_deref().map(coverage::short_hash)
+        }
+        _ => None,
+    }
+}
+
+/// Joins a campaign's options without `--program`, which differs in every campaign.
+fn options_without_program(options: &[String]) -> String {
+    let mut args = options.iter();
+    let mut kept = Vec::new();
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "--program" => drop(args.next()),
+            arg if arg.starts_with("--program=") => {}
+            arg => kept.push(arg),
+        }
+    }
+    kept.join(" ")
+}
+
+/// Returns `path` relative to `root`, or unchanged if it is outside `root`.
+pub(super) fn relative_path(root: &Path, path: &Path) -> String {
+    path.strip_prefix(root).unwrap_or(path).display().to_string()
+}

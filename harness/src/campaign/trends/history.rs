@@ -1,0 +1,271 @@
+//! Follows each failure across campaigns: when it appeared, how often it occurs, and whether it is
+//! gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use squall_checker::sorting::LightSort as _;
+
+use super::absence::FailureEpisode;
+use super::digest::{CampaignDigest, FailureExample, ObservedFailure, TestedSystem};
+use crate::results::coverage;
+use crate::statistics::wilson_interval;
+
+/// The status of a failure after the latest campaign, ordered from most to least urgent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum FailureStatus {
+    /// The failure first appeared in the latest campaign.
+    New,
+    /// The failure was gone and reappeared in the latest campaign.
+    BackAgain,
+    /// Most campaigns hit the failure.
+    Ongoing,
+    /// The failure is not gone, but most campaigns miss it.
+    Rare,
+    /// The failure would have recurred in this many clean runs if it still existed.
+    Gone,
+}
+
+impl FailureStatus {
+    pub(crate) const ALL: [FailureStatus; 5] = [
+        FailureStatus::New,
+        FailureStatus::BackAgain,
+        FailureStatus::Ongoing,
+        FailureStatus::Rare,
+        FailureStatus::Gone,
+    ];
+
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            FailureStatus::New => "new",
+            FailureStatus::BackAgain => "back again",
+            FailureStatus::Ongoing => "ongoing",
+            FailureStatus::Rare => "rare",
+            FailureStatus::Gone => "gone",
+        }
+    }
+}
+
+/// A campaign in which a failure occurred, and the releases affected.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct FailureOccurrence {
+    /// Zero-based index of the campaign.
+    pub(crate) night: usize,
+    /// Time of the campaign in Unix seconds.
+    pub(crate) at_s: u64,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) releases: BTreeSet<String>,
+}
+
+/// The number of runs in one campaign that could have hit a failure, and the number that did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) struct CampaignHitRate {
+    pub(crate) night: usize,
+    pub(crate) hits: u32,
+    pub(crate) runs: u32,
+}
+
+/// The history of one failure over all campaigns.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct FailureTrend {
+    pub(crate) id: String,
+    pub(crate) state: FailureStatus,
+    /// One-sentence description of the failure.
+    pub(crate) sentence: String,
+    pub(crate) first: FailureOccurrence,
+    pub(crate) last: FailureOccurrence,
+    /// Indices of the campaigns in which the failure reappeared after being gone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) came_back: Vec<usize>,
+    /// Campaigns that hit the failure and campaigns that tested for it, from its appearance to its
+    /// last hit.
+    pub(crate) seen: (u32, u32),
+    /// Hits and total of unguided runs, from the failure's appearance to its last hit.
+    pub(crate) rate: (u32, u32),
+    /// The 95 % Wilson confidence interval of `rate`.
+    pub(crate) rate_interval: (f64, f64),
+    pub(crate) over_time: Vec<CampaignHitRate>,
+    /// Clean runs still needed to declare the failure gone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) to_go: Option<u32>,
+    pub(crate) example: FailureExample,
+    #[serde(skip)]
+    life: FailureEpisode,
+    /// Run options of the campaigns that hit the failure.
+    #[serde(skip)]
+    with: BTreeSet<Option<String>>,
+    /// Hashes that identify the failure in the file names of corpus plans.
+    #[serde(skip)]
+    hashes: BTreeSet<String>,
+}
+
+/// The trends of all failures in a campaign archive.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(crate) struct FailureTrends {
+    /// Failures sorted by status, with new ones first.
+    pub(crate) failures: Vec<FailureTrend>,
+}
+
+impl FailureTrends {
+    /// Computes the trends from campaigns ordered oldest to newest.
+    pub(crate) fn from_campaigns(campaigns: &[CampaignDigest]) -> FailureTrends {
+        let mut failures: Vec<FailureTrend> = Vec::new();
+        let mut indices: BTreeMap<String, usize> = BTreeMap::new();
+        let mut n_episodes = 0;
+        for (number, campaign) in campaigns.iter().enumerate() {
+            for observed in &campaign.found {
+                let index = *indices.entry(observed.id.clone()).or_insert_with(|| {
+                    failures.push(FailureTrend::new(&observed.id, number, campaign));
+                    failures.len() - 1
+                });
+                failures[index].record_hit((number, campaign), observed, &mut n_episodes);
+            }
+            let is_missed = |failure: &&mut FailureTrend| failure.last.night != number;
+            failures.iter_mut().filter(is_missed).for_each(|it| it.record_miss(number, campaign));
+        }
+        for failure in &mut failures {
+            failure.classify(campaigns);
+        }
+        failures.light_sort_by(|one, other| {
+            let rank =
+                |it: &FailureTrend| (it.state, std::cmp::Reverse((it.last.night, it.rate.0)));
+            rank(one).cmp(&rank(other)).then_with(|| one.id.cmp(&other.id))
+        });
+        FailureTrends { failures }
+    }
+
+    /// Returns the number of failures with this status.
+    pub(crate) fn count(&self, state: FailureStatus) -> usize {
+        self.failures.iter().filter(|failure| failure.state == state).count()
+    }
+}
+
+impl FailureTrend {
+    fn new(id: &str, night: usize, digest: &CampaignDigest) -> FailureTrend {
+        let occurrence =
+            FailureOccurrence { night, at_s: digest.at_s, ..FailureOccurrence::default() };
+        FailureTrend {
+            id: id.to_owned(),
+            state: FailureStatus::New,
+            sentence: String::new(),
+            first: occurrence.clone(),
+            last: occurrence,
+            came_back: Vec::new(),
+            seen: (0, 0),
+            rate: (0, 0),
+            rate_interval: (0.0, 1.0),
+            over_time: Vec::new(),
+            to_go: None,
+            example: FailureExample::default(),
+            life: FailureEpisode::default(),
+            with: BTreeSet::new(),
+            hashes: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the name of the system in which the failure occurs.
+    pub(crate) fn system(&self) -> &str {
+        self.id.split(": ").next().unwrap_or_default()
+    }
+
+    fn record_hit(
+        &mut self,
+        (number, campaign): (usize, &CampaignDigest),
+        observed: &ObservedFailure,
+        n_episodes: &mut u32,
+    ) {
+        let is_first = self.over_time.is_empty();
+        let is_back = !is_first && self.life.is_gone();
+        if is_first || is_back {
+            *n_episodes += 1;
+            self.life = FailureEpisode { number: *n_episodes, ..FailureEpisode::default() };
+            self.seen = (0, 0);
+            self.rate = (0, 0);
+            self.came_back.extend(is_back.then_some(number));
+        }
+        let TestedSystem { valid, simulated, .. } = self.system_runs(campaign);
+        let runs = valid + observed.hits;
+        self.life.restarts += u32::from(observed.hits + observed.simulated == 0);
+        self.rate = (self.rate.0 + observed.hits, self.rate.1 + self.life.random.clean + runs);
+        self.seen = (self.seen.0 + 1, self.seen.1 + self.life.clean_campaigns + 1);
+        self.life.random.record_occurrence(observed.hits, runs);
+        self.life
+            .simulated
+            .record_occurrence(observed.simulated, simulated.max(observed.simulated));
+        self.hashes.extend(observed.names.iter().map(|name| coverage::short_hash(name)));
+        self.life
+            .repeated
+            .record_occurrence(observed.again, observed.again + self.clean_reproductions(campaign));
+        self.life.clean_campaigns = 0;
+        self.with.insert(campaign.with.clone());
+        self.over_time.push(CampaignHitRate { night: number, hits: observed.hits, runs });
+        self.sentence.clone_from(&observed.sentence);
+        self.last = FailureOccurrence {
+            night: number,
+            at_s: campaign.at_s,
+            releases: observed.releases.clone(),
+        };
+        if is_first {
+            self.first = self.last.clone();
+        }
+        if observed.example.rank() >= self.example.rank() {
+            self.example = observed.example.clone();
+        }
+    }
+
+    fn record_miss(&mut self, number: usize, campaign: &CampaignDigest) {
+        if self.life.is_gone() {
+            // A failure stays gone until it is hit again.
+            return self.push_clean_point(number, campaign);
+        }
+        let is_like_before = campaign.with.is_none()
+            || self.with.contains(&None)
+            || self.with.contains(&campaign.with);
+        if is_like_before {
+            let TestedSystem { valid, simulated, .. } = self.system_runs(campaign);
+            self.life.random.clean += valid;
+            self.life.simulated.clean += simulated;
+            self.life.clean_campaigns += u32::from(valid + simulated > 0);
+        }
+        self.life.repeated.clean += self.clean_reproductions(campaign);
+        self.push_clean_point(number, campaign);
+    }
+
+    fn push_clean_point(&mut self, index: usize, digest: &CampaignDigest) {
+        let runs = self.system_runs(digest).valid;
+        if runs > 0 {
+            self.over_time.push(CampaignHitRate { night: index, hits: 0, runs });
+        }
+    }
+
+    fn system_runs(&self, campaign: &CampaignDigest) -> TestedSystem {
+        campaign.tested.get(self.system()).cloned().unwrap_or_default()
+    }
+
+    fn clean_reproductions(&self, campaign: &CampaignDigest) -> u32 {
+        self.hashes.iter().filter_map(|hash| campaign.clean_again.get(hash)).sum()
+    }
+
+    /// Sets the status, remaining clean runs and rate interval as of the latest campaign.
+    fn classify(&mut self, campaigns: &[CampaignDigest]) {
+        let tests = |campaign: &CampaignDigest| campaign.tested.contains_key(self.system());
+        let last = campaigns.iter().rposition(tests).unwrap_or(campaigns.len() - 1);
+        let is_seen = self.last.night >= last;
+        let (seen, tested) = self.seen;
+        self.state = match () {
+            () if self.life.is_gone() => FailureStatus::Gone,
+            () if is_seen && self.first.night == self.last.night => FailureStatus::New,
+            () if is_seen && self.came_back.last() == Some(&self.last.night) => {
+                FailureStatus::BackAgain
+            }
+            () if seen * 2 < tested + self.life.clean_campaigns => FailureStatus::Rare,
+            () => FailureStatus::Ongoing,
+        };
+        self.to_go = self
+            .life
+            .clean_runs_remaining()
+            .filter(|_| !is_seen && self.state != FailureStatus::Gone);
+        self.rate_interval = wilson_interval(self.rate.0, self.rate.1);
+    }
+}

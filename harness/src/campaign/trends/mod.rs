@@ -1,0 +1,42 @@
+//! Tracks failures across fuzzing campaigns and classifies them as new, ongoing or gone.
+//!
+//! [`archive`] finds the campaigns in a directory and caches their summaries, which [`digest`]
+//! computes. [`history`] follows each failure from campaign to campaign, and [`absence`] decides
+//! when it counts as gone. [`text`] and [`page`] render the report.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+mod absence;
+mod archive;
+mod digest;
+mod history;
+mod page;
+mod prior_failures;
+#[cfg(test)]
+mod rewording;
+#[cfg(test)]
+mod simulation;
+mod summary;
+mod text;
+
+pub(crate) use self::archive::CampaignArchive;
+pub(crate) use self::history::FailureTrends;
+pub(crate) use self::page::render_html;
+pub(crate) use self::prior_failures::PriorFailures;
+pub(crate) use self::text::render_text;
+
+/// Renders the trend page for the campaigns in `root`, or returns `None` if there are none.
+///
+/// # Errors
+/// Fails if a campaign is unreadable or was written by a later release.
+pub(crate) fn render_trend_page(root: &Path) -> Result<Option<String>> {
+    let Some(archive) = CampaignArchive::stale(root)? else { return Ok(None) };
+    let history = FailureTrends::from_campaigns(&archive.campaigns);
+    // Without a writable cache, all campaigns are read again next time.
+    if let Err(error) = archive.save_cache(&history) {
+        tracing::debug!(%error, "cannot cache the campaign summaries");
+    }
+    Ok(Some(render_html(root, &archive.campaigns, &history)))
+}

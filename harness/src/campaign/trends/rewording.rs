@@ -1,0 +1,111 @@
+//! Tests that failures stored by an earlier release keep their identity when the checker rewords
+//! its messages.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use super::history::FailureStatus;
+use super::{CampaignArchive, FailureTrends, PriorFailures};
+use crate::campaign::fuzz::{CampaignResult, read_shards};
+use crate::options::plan::plan_from_args;
+use crate::results::coverage;
+use crate::sim::explore;
+
+/// The name under which release 0.2.0 stored the violations of a quorum store with R=1 and W=1.
+const STORED: &str = "quorum: linearizability: key … is not linearizable";
+
+/// Returns the name that the current checker gives to the violation in [`STORED`].
+fn current_name() -> String {
+    let run = "quorum --r 1 --w 1 --no-write-back --nodes 3 --time 2s --rate 200 --seed";
+    let found = (1..10).find_map(|seed| {
+        let args: Vec<String> = format!("{run} {seed}").split(' ').map(str::to_owned).collect();
+        explore::simulate_and_summarise(&plan_from_args(&args).unwrap()).group
+    });
+    found.expect("R=1 and W=1 are not linearizable")
+}
+
+/// Returns pairs of a stored name and a later name of the same failure.
+fn rewordings() -> [(&'static str, String); 4] {
+    [
+        (STORED, current_name()),
+        (STORED, "quorum: linearizability: the history of … has no linearization".into()),
+        (
+            "quorum: isolation: snapshot isolation (si) is broken: lost update",
+            "quorum: isolation: snapshot isolation (si) is violated: lost update (P#)".into(),
+        ),
+        (
+            "quorum: crash: node n# ended by itself at # s: signal # (SIGABRT)",
+            "quorum: crash: node n# exited unexpectedly at # s: signal # (SIGABRT)".into(),
+        ),
+    ]
+}
+
+/// Writes a campaign with one failed run, in the format of release 0.2.0.
+fn write_campaign(root: &Path, seed: u64, (why, arg): (&str, &str), group: &str) -> PathBuf {
+    let dir = root.join(format!("night-{seed}"));
+    fs::create_dir(&dir).unwrap();
+    let manifest = json!({
+        "squall_fuzz": 1, "version": "0.2.0", "seed": seed, "systems": ["quorum"], "with": [],
+        "simulated": false, "shard": 0, "of": 1, "began_s": seed * 86_400, "complete": true,
+    });
+    let run = json!({
+        "why": why, "number": 0, "attempt": 0, "words": ["quorum", arg], "verdict": "invalid",
+        "group": group, "message": group, "took_ms": 3_000,
+    });
+    let write = |name, line: Value| fs::write(dir.join(name), format!("{line}\n")).unwrap();
+    write("night.json", manifest);
+    write("runs.jsonl", run);
+    dir
+}
+
+/// Returns whether the campaign's failure is new, and how many known failures it did not hit.
+fn novelty(dir: PathBuf, known: &str) -> (Option<bool>, usize) {
+    let line = json!({"name": known, "message": "", "hits": 15, "runs": 16, "clean": 0});
+    fs::write(dir.join("known.jsonl"), format!("{line}\n")).unwrap();
+    let parts = [dir];
+    let (manifests, lines) = read_shards(&parts).unwrap();
+    let prior = PriorFailures::load(&parts, None).expect("the campaign had a corpus");
+    let result = CampaignResult::from_records(
+        &manifests,
+        (lines.records.values(), lines.batches.values()),
+        None,
+    )
+    .with_known_failures(lines.known, lines.records.values())
+    .with_new_failures_marked(|name| prior.contains(name));
+    (result.groups[0].is_new, result.not_seen.len())
+}
+
+#[test]
+fn a_known_failure_that_recurs_in_new_words_is_neither_new_nor_missing() {
+    let news = |run: (&str, &str), group: &str, known: &str| {
+        let root = tempfile::tempdir().unwrap();
+        novelty(write_campaign(root.path(), 1, run, group), known)
+    };
+    let search = ("search", "--seed=1");
+    for (stored, now) in rewordings() {
+        assert_eq!(news(search, &now, stored), (Some(false), 0), "{now}");
+        // A corpus of release 0.1 has only the hash of the name, and the plan.
+        let hash = coverage::short_hash(stored);
+        let plan = format!("--plan=corpus/failed-{hash}-0.json");
+        assert_eq!(news(("corpus", &plan), &now, &hash), (Some(false), 0), "{now}");
+    }
+    assert_eq!(news(search, "quorum: trace K5: another rule", STORED), (Some(true), 1));
+}
+
+#[test]
+fn a_failure_that_recurs_in_new_words_is_ongoing() {
+    for (stored, now) in rewordings() {
+        let root = tempfile::tempdir().unwrap();
+        write_campaign(root.path(), 1, ("search", "--seed=1"), stored);
+        let latest = write_campaign(root.path(), 2, ("search", "--seed=2"), &now);
+        assert!(PriorFailures::load(&[latest], None).unwrap().contains(&now), "{now}");
+        let history = FailureTrends::from_campaigns(
+            &CampaignArchive::stale(root.path()).unwrap().unwrap().campaigns,
+        );
+        let states: Vec<FailureStatus> =
+            history.failures.iter().map(|failure| failure.state).collect();
+        assert_eq!(states, [FailureStatus::Ongoing], "{now}");
+    }
+}

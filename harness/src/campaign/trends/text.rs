@@ -1,0 +1,114 @@
+//! Renders failure trends for the terminal, with one paragraph per failure.
+
+use std::fmt::Write;
+
+use super::digest::CampaignDigest;
+use super::history::{FailureOccurrence, FailureStatus, FailureTrend, FailureTrends};
+use crate::report::formatting::{escape_text, format_count, plural, wrap_text};
+
+/// Renders the headline and the trend of every failure.
+pub(crate) fn render_text(campaigns: &[CampaignDigest], trends: &FailureTrends) -> String {
+    let mut text = wrap_text(&headline(campaigns, trends), "", "");
+    for failure in &trends.failures {
+        let _ = writeln!(
+            text,
+            "\n{:<10}  {}",
+            failure.state.label().to_uppercase(),
+            escape_text(&failure.id)
+        );
+        let mut lines = vec![escape_text(&failure.sentence)];
+        lines.extend(describe_trend(failure));
+        for line in lines {
+            text += &wrap_text(&line, "  ", "    ");
+        }
+        // Do not wrap the command, so that it can be pasted.
+        let _ = writeln!(text, "  reproduce: `{}`", escape_text(&failure.example.command));
+    }
+    text
+}
+
+/// Returns a line like `60 campaigns, 2026-10-26 to 2026-12-24: 1 new failure, 3 ongoing, 2 gone`.
+pub(super) fn headline(campaigns: &[CampaignDigest], trends: &FailureTrends) -> String {
+    let states = FailureStatus::ALL.map(|state| (trends.count(state), state));
+    let mut states = states.into_iter().filter(|(number, _)| *number > 0);
+    let first = states
+        .next()
+        .map(|(number, state)| plural(number as u64, &format!("{} failure", state.label())));
+    let rest = states.map(|(number, state)| format!("{number} {}", state.label()));
+    let counts: Vec<String> = first.into_iter().chain(rest).collect();
+    let counts = if counts.is_empty() { "no failures".to_owned() } else { counts.join(", ") };
+    let days = match (campaigns.first(), campaigns.last()) {
+        (Some(first), Some(last)) if format_date(first.at_s) != format_date(last.at_s) => {
+            format!(", {} to {}", format_date(first.at_s), format_date(last.at_s))
+        }
+        (Some(first), _) => format!(", {}", format_date(first.at_s)),
+        _ => String::new(),
+    };
+    format!("{}{days}: {counts}", plural(campaigns.len() as u64, "campaign"))
+}
+
+/// Describes when and how often a failure occurred, and how many clean runs would confirm a fix.
+pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
+    let mut facts = Vec::new();
+    let (first, last) = (format_occurrence(&failure.first), format_occurrence(&failure.last));
+    facts.push(match failure.first.night == failure.last.night {
+        true => format!("seen on {first}"),
+        false => format!("first seen on {first}; last seen on {last}"),
+    });
+    let (hits, runs) = failure.rate;
+    let (from, to) = failure.rate_interval;
+    let (seen, campaigns) = failure.seen;
+    let campaigns = format!("occurred in {seen} of {}", plural(campaigns.into(), "campaign"));
+    facts.push(match hits {
+        0 => format!(
+            "{campaigns}; no rate is given, because the failure occurred only in the simulator or in \
+             runs that were not randomly generated"
+        ),
+        hits => format!(
+            "{campaigns} and in {} of {} (95 % confidence interval: {} to {} %)",
+            format_count(hits.into()),
+            plural(runs.into(), "run"),
+            format_percent(from),
+            format_percent(to)
+        ),
+    });
+    if !failure.came_back.is_empty() {
+        let times = failure.came_back.len() as u64;
+        facts.push(format!(
+            "was considered fixed, but came back {}",
+            match times {
+                1 => "once".to_owned(),
+                times => format!("{times} times"),
+            }
+        ));
+    }
+    if let Some(to_go) = failure.to_go {
+        facts.push(format!(
+            "not seen in the latest campaign; will be considered fixed after another {}",
+            plural(to_go.into(), "clean run")
+        ));
+    } else if failure.state == FailureStatus::Rare {
+        facts.push("the failure is too rare for campaigns of this size to confirm a fix".into());
+    }
+    facts
+}
+
+/// Formats a rate in percent, with one decimal place below 10 %.
+fn format_percent(rate: f64) -> String {
+    let percent = rate * 100.0;
+    if percent < 9.95 { format!("{percent:.1}") } else { format!("{percent:.0}") }
+}
+
+/// Formats an occurrence like `2026-12-24 (etcd 3.5.0)`.
+fn format_occurrence(occurrence: &FailureOccurrence) -> String {
+    let releases: Vec<String> =
+        occurrence.releases.iter().take(3).map(|it| escape_text(it)).collect();
+    let releases =
+        if releases.is_empty() { String::new() } else { format!(" ({})", releases.join(", ")) };
+    format!("{}{releases}", format_date(occurrence.at_s))
+}
+
+pub(super) fn format_date(at_s: u64) -> String {
+    let time = i64::try_from(at_s).ok().and_then(|at_s| chrono::DateTime::from_timestamp(at_s, 0));
+    time.map_or_else(|| "unknown".into(), |time| time.format("%Y-%m-%d").to_string())
+}

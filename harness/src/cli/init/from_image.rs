@@ -1,0 +1,125 @@
+//! Generates a cluster file from a container image's ports, command, user and volumes.
+
+use std::path::Path;
+
+use anyhow::{Context, Result};
+
+use crate::image::{self, ImageConfig};
+
+/// Returns the name and contents of the cluster file to be written to `out` for an image.
+///
+/// # Errors
+/// Fails if [`image::open_image`] does.
+pub(super) fn generate_cluster_file(image_name: &str, out: &Path) -> Result<(String, String)> {
+    let image = image::open_image(image_name, Path::new(""))?.image;
+    let is_file = Path::new(image_name).exists();
+    // Paths in a cluster file are relative to the file's own directory.
+    let source = if is_file && out != Path::new(".") {
+        let path =
+            std::path::absolute(image_name).context("cannot determine the current directory")?;
+        path.display().to_string()
+    } else {
+        image_name.to_owned()
+    };
+    Ok((
+        format!("{}.toml", base_name(image_name, is_file)),
+        render_cluster_file(&source, &image.config),
+    ))
+}
+
+/// Returns an image's base name: `store` for `host:5000/team/store:dev` or `images/store.tar.gz`.
+fn base_name(image_name: &str, is_file: bool) -> &str {
+    let last = image_name.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let ends =
+        |character| if is_file { character == '.' } else { character == ':' || character == '@' };
+    let end = last.find(ends).filter(|end| *end > 0);
+    &last[..end.unwrap_or(last.len())]
+}
+
+fn render_cluster_file(source: &str, config: &ImageConfig) -> String {
+    let quoted = |text: &str| toml::Value::from(text).to_string();
+    let mut text = format!("image = {}\n", quoted(source));
+    let mut put = |line: String| {
+        text.push_str(&line);
+        text.push('\n');
+    };
+    match &config.ports[..] {
+        [] => {
+            put("port  = 8080    # the image exposes no port: set the one that clients connect to"
+                .into())
+        }
+        [port] => put(format!("port  = {port}")),
+        [port, others @ ..] => {
+            let others: Vec<String> = others.iter().map(u16::to_string).collect();
+            put(format!(
+                "port  = {port}    # the port that clients connect to; the image also exposes {}",
+                others.join(", ")
+            ));
+        }
+    }
+    let argv: Vec<&str> =
+        config.entry_point.iter().chain(&config.command).map(String::as_str).collect();
+    let user = if config.user.is_empty() { "root" } else { &config.user };
+    put(String::new());
+    if argv.is_empty() {
+        put("# The image has no entry point. Specify the command that starts a node:".into());
+        put("run = \"PROGRAM --listen $IP --peers $PEERS\"".into());
+    } else {
+        let line = argv.join(" ").replace(['\n', '\r'], " ");
+        put(format!("# Each node runs this command as the user {user:?}: {line}"));
+        put("# To pass each node its name, address or peers, override the command using $NODE, \
+             $IP or $PEERS:"
+            .into());
+        put(format!("# run = {}", quoted(&format!("{line} --peers $PEERS"))));
+    }
+    put(String::new());
+    if config.volumes.is_empty() {
+        put("# The image declares no volume. Disk faults only affect the directories listed in \
+             `data`:"
+            .into());
+        put("# data = [\"/var/lib/store\"]".into());
+    } else {
+        let volumes: Vec<String> =
+            config.volumes.iter().map(|dir| dir.display().to_string()).collect();
+        put(format!(
+            "# Disk faults affect {}; list any other data directories in `data`.",
+            volumes.join(", ")
+        ));
+    }
+    text + "\n[http]\nread  = \"GET /$KEY\"\nwrite = \"PUT /$KEY\\n\\n$VALUE\"\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::systems::cluster_file::ClusterFile;
+
+    #[test]
+    fn any_image_config_gives_a_valid_cluster_file() {
+        let full = ImageConfig {
+            entry_point: vec!["/entry.sh".into(), "a \"b\"\nc".into()],
+            ports: vec![8080, 9090],
+            volumes: vec!["/data".into()],
+            user: "store".into(),
+            ..ImageConfig::default()
+        };
+        let written = render_cluster_file("my\"store.tar", &full);
+        let file = ClusterFile::from_toml(&written).expect("it can be read");
+        assert_eq!((file.image.as_deref(), file.port), (Some("my\"store.tar"), 8080));
+        assert!(
+            written.contains("also exposes 9090") && written.contains("affect /data"),
+            "{written}"
+        );
+        let empty =
+            ClusterFile::from_toml(&render_cluster_file("store:dev", &ImageConfig::default()));
+        assert!(empty.expect("it can be read").run.contains("$PEERS"));
+    }
+
+    #[test]
+    fn the_file_is_named_after_the_image() {
+        assert_eq!(base_name("host:5000/team/store:dev", false), "store");
+        assert_eq!(base_name("store@sha256:ab", false), "store");
+        assert_eq!(base_name("images/store.tar.gz", true), "store");
+        assert_eq!(base_name("images/store/", true), "store");
+    }
+}

@@ -1,0 +1,130 @@
+//! Implements `squall doctor FILE`, which self-tests the clients of a cluster file and records
+//! which files passed.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use clap::Parser;
+use sha2::{Digest, Sha256};
+
+use super::run::{self, RunArgs};
+use crate::codec;
+use crate::exit;
+use crate::plan::Plan;
+use crate::report::formatting::wrap_line;
+use crate::report::stdout;
+use crate::run::client_check::SelfTestStep;
+use crate::systems::SystemPlan;
+use crate::systems::recovery_times::StoreRecoveryTimes;
+
+/// File in the results directory that lists the hashes of the cluster files that passed.
+const PASSED_FILE: &str = ".examined";
+
+/// An examination is a run without faults and load.
+#[derive(Debug, clap::Parser)]
+struct SelfTestCli {
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+/// Default time allowed for a restart or a failover, unless the store is known to be slow.
+const WAIT_MS: u64 = 45_000;
+
+/// Runs the client self-test of a cluster file and prints the results. `wait_ms` is `--wait`.
+pub(super) fn run_self_test(file: &Path, wait_ms: Option<u64>, json: bool) -> Result<u8> {
+    let argv = ["run", "--faults=none", "--time=2s", "--seed=1", "--examine"];
+    let file = file
+        .to_str()
+        .ok_or_else(|| exit::usage("the path of the cluster file is not valid UTF-8", ""))?;
+    // A name without a directory or an extension would be parsed as a built-in system.
+    let file =
+        if crate::options::plan::is_cluster_file(file) { file.into() } else { format!("./{file}") };
+    let argv = argv.into_iter().chain([file.as_str()]);
+    let SelfTestCli { run } = SelfTestCli::try_parse_from(argv)?;
+    let mut plan = run.first_plan()?;
+    let allowance_ms =
+        plan.system.settings().recovery_times().map_or(0, StoreRecoveryTimes::step_allowance_ms);
+    let wait_ms = wait_ms.unwrap_or(WAIT_MS + allowance_ms);
+    plan.timing.recovery_bound_ms = wait_ms;
+    plan.timing.start_bound_ms = plan.timing.start_bound_ms.max(wait_ms);
+    stdout::print_note(&format!(
+        "expected duration: 15 s, plus a restart and a failover of at most {} s each",
+        wait_ms.div_ceil(1_000)
+    ));
+    let Some(dir) = run::record_self_test(&run, &plan)? else { return Ok(exit::HARNESS_ERROR) };
+    let text = fs::read_to_string(dir.client_check_result())
+        .context("cannot read the results of the client self-test")?;
+    let results: Vec<SelfTestStep> =
+        codec::from_json(&text).context("cannot read the results of the client self-test")?;
+    if json {
+        stdout::print(&format!("{text}\n"));
+    } else {
+        results.iter().for_each(|results| stdout::print(&format!("{results}\n")));
+    }
+    stdout::print_note(&format!("the nodes' logs are in {}", dir.display_path().display()));
+    if results.iter().any(SelfTestStep::is_wrong) {
+        return Ok(exit::INVALID);
+    }
+    if results.iter().any(SelfTestStep::is_untested) {
+        stdout::print_note(
+            "the client self-test found no problems, but could not complete every check",
+        );
+        return Ok(exit::UNKNOWN);
+    }
+    record_pass(run.results_dir(), &plan)
+        .context("cannot record that the client self-test passed")?;
+    if !json {
+        let unobserved = results.iter().filter(|results| results.is_unobserved());
+        let unobserved: Vec<&str> = unobserved.map(|results| &*results.tried).collect();
+        stdout::print(&match &unobserved[..] {
+            [] => {
+                "the client self-test passed: this cluster file is ready for `squall run`\n".into()
+            }
+            steps => wrap_line(&format!(
+                "the client self-test found no problems, but could not observe these cases: {}",
+                steps.join("; ")
+            )),
+        });
+    }
+    Ok(exit::VALID)
+}
+
+/// Prints a reminder if the clients of the plan's cluster file have not passed the self-test.
+pub(super) fn warn_if_untested(out: &Path, plan: &Plan) {
+    let SystemPlan::ClusterFile(settings) = &plan.system else { return };
+    let passed = fs::read_to_string(out.join(PASSED_FILE)).unwrap_or_default();
+    if !passed.lines().any(|line| line == cluster_fingerprint(plan)) {
+        stdout::print_note(&format!(
+            "the clients of {} have not passed the self-test yet; run it with `squall doctor FILE`",
+            settings.name
+        ));
+    }
+}
+
+fn record_pass(out: &Path, plan: &Plan) -> std::io::Result<()> {
+    fs::create_dir_all(out)?;
+    let mut file = fs::File::options().create(true).append(true).open(out.join(PASSED_FILE))?;
+    writeln!(file, "{}", cluster_fingerprint(plan))
+}
+
+/// Hashes the cluster file and the programs that it names. Restart and failover times are excluded,
+/// since they do not affect the clients and the self-test itself suggests them.
+fn cluster_fingerprint(plan: &Plan) -> String {
+    let SystemPlan::ClusterFile(settings) = &plan.system else { return String::new() };
+    let mut cluster = settings.cluster.clone();
+    (cluster.returns, cluster.takes_over) = (None, None);
+    let known = (&cluster, &settings.programs);
+    let text = codec::to_json(&known);
+    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns `file`, or a usage error if it does not exist.
+pub(super) fn require_existing(file: &Path) -> Result<&Path> {
+    if !file.exists() {
+        let message = format!("{}: no such file", file.display());
+        return Err(exit::usage(message, "create a cluster file with `squall init`"));
+    }
+    Ok(file)
+}

@@ -1,0 +1,242 @@
+//! Tracks the life cycle of a client's operations: their attempts, their process IDs in the
+//! history, and the pauses between them.
+//!
+//! An operation is recorded with one of three outcomes (docs/internals/history.md). An operation
+//! that could not be prepared definitely failed. A read without a response also counts as failed:
+//! it changes nothing, so marking it indeterminate would retire a process for no gain. A write
+//! without a response may take effect at any later time, so its process ends and the client
+//! continues with a new process ID.
+//!
+//! **Attempts.** With an idempotency key, all attempts form one operation, since the store applies
+//! it once however often it arrives. Without a key, each attempt to write a register is recorded as
+//! a separate operation, because a late attempt can restore an old value and the checker must know
+//! that it was sent. An addition to a counter or set remains one operation, since `--retry blind`
+//! is meant to test whether it is applied only once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall_workloads::{
+    self as workloads, ClientOutcome, IdempotencyKey, RetryPolicy, RetryState, StoreRequest,
+};
+
+use super::BackOff;
+
+/// A client's index among all clients of a run, including the final readers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClientIndex {
+    /// Index of the client, less than `of`. Also its first process ID.
+    pub number: u32,
+    /// Total number of clients. As in Jepsen, a client's process ID grows by this step, so that no
+    /// ID is reused.
+    pub of: u32,
+}
+
+/// Operation and connection statistics of one client.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClientReport {
+    /// Number of operations that succeeded.
+    pub ok: u64,
+    /// Number of operations that definitely had no effect.
+    pub failed: u64,
+    /// Number of operations with an indeterminate outcome.
+    pub unknown: u64,
+    /// Number of attempts that could not reach their node.
+    pub unreachable: u64,
+    /// Number of connections re-established after a loss.
+    pub reconnects: u64,
+    /// Number of operations that succeeded after more than one attempt.
+    pub succeeded_after_retry: u64,
+    /// Keys that were, or may have been, written. Each needs a final read.
+    pub written: BTreeSet<Arc<str>>,
+}
+
+impl ClientReport {
+    /// Returns the total number of operations, whatever their outcome.
+    pub fn operations(&self) -> u64 {
+        self.ok + self.failed + self.unknown
+    }
+
+    /// Adds the counts and written keys of another client to this report.
+    pub fn add(&mut self, other: ClientReport) {
+        self.ok += other.ok;
+        self.failed += other.failed;
+        self.unknown += other.unknown;
+        self.unreachable += other.unreachable;
+        self.reconnects += other.reconnects;
+        self.succeeded_after_retry += other.succeeded_after_retry;
+        self.written.extend(other.written);
+    }
+}
+
+/// The client's next step after an attempt: retry, or complete the operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum AttemptDecision {
+    /// The operation is retried.
+    Retry {
+        /// Pause before the retry.
+        pause_ns: u64,
+        /// Completion to record for this attempt, if the retry counts as a separate operation.
+        recorded: Option<ClientOutcome>,
+    },
+    /// The operation is complete.
+    Complete {
+        /// Completion to record in the history.
+        recorded: ClientOutcome,
+        /// Overall outcome of all the operation's attempts.
+        outcome: ClientOutcome,
+    },
+}
+
+/// The state that a client keeps across operations: process ID, retries, back-off and statistics.
+#[derive(Debug, Clone)]
+pub(crate) struct ClientLifecycle {
+    index: ClientIndex,
+    process: u64,
+    retry: RetryPolicy,
+    /// Time for which an operation is retried.
+    retry_budget_ns: u64,
+    /// The most recently used idempotency key.
+    stamp: IdempotencyKey,
+    attempts: RetryState,
+    back_off: BackOff,
+    /// Whether the connection was lost since it was last used.
+    connection_lost: bool,
+    report: ClientReport,
+}
+
+impl ClientLifecycle {
+    /// Creates the state of a client that has not invoked any operation yet.
+    pub(crate) fn new(
+        index: ClientIndex,
+        retry: RetryPolicy,
+        retry_budget_ns: u64,
+        seed: u64,
+    ) -> ClientLifecycle {
+        assert!(
+            index.number < index.of,
+            "client index {} is out of range for {} clients",
+            index.number,
+            index.of
+        );
+        ClientLifecycle {
+            index,
+            process: u64::from(index.number),
+            retry,
+            retry_budget_ns,
+            stamp: IdempotencyKey(0),
+            attempts: RetryState::new(retry, retry_budget_ns),
+            back_off: BackOff::new(seed, index.number),
+            connection_lost: false,
+            report: ClientReport::default(),
+        }
+    }
+
+    /// Starts a new operation, with a fresh idempotency key.
+    pub(crate) fn begin_operation(&mut self) {
+        self.stamp = IdempotencyKey(self.stamp.0 + 1);
+        self.attempts = RetryState::new(self.retry, self.retry_budget_ns);
+    }
+
+    /// Returns the idempotency key of the next attempt.
+    pub(crate) fn idempotency_key(&self) -> IdempotencyKey {
+        self.stamp
+    }
+
+    /// Returns the process ID for the client's next history event.
+    pub(crate) fn process(&self) -> u64 {
+        self.process
+    }
+
+    /// Returns the client's statistics so far.
+    pub(crate) fn report(&self) -> &ClientReport {
+        &self.report
+    }
+
+    /// Records the outcome of an attempt, `elapsed_ns` after the operation's first invocation, and
+    /// decides whether to retry. `was_prepared` is false if nothing was sent.
+    pub(crate) fn record_attempt(
+        &mut self,
+        request: &StoreRequest,
+        outcome: ClientOutcome,
+        was_prepared: bool,
+        elapsed_ns: u64,
+    ) -> AttemptDecision {
+        self.count_connection(was_prepared);
+        self.connection_lost |= matches!(outcome, ClientOutcome::Unknown(_));
+        let attempt = fail_indeterminate_read(request, outcome);
+        let is_separate = self.retry == RetryPolicy::Blind && request.records_attempts_separately();
+        match self.attempts.record_attempt(attempt.clone(), elapsed_ns) {
+            workloads::RetryDecision::Again { pause_ns_max } => {
+                if self.retry == RetryPolicy::Blind {
+                    self.stamp = IdempotencyKey(self.stamp.0 + 1);
+                }
+                let pause_ns = self.back_off.jitter_ns(pause_ns_max);
+                let recorded = is_separate.then_some(attempt);
+                recorded.iter().for_each(|outcome| self.retire_process_if_unknown(outcome));
+                AttemptDecision::Retry { pause_ns, recorded }
+            }
+            workloads::RetryDecision::End(outcome) => {
+                let recorded = if is_separate { attempt } else { outcome.clone() };
+                self.retire_process_if_unknown(&recorded);
+                self.count_outcome(request, &outcome);
+                AttemptDecision::Complete { recorded, outcome }
+            }
+        }
+    }
+
+    /// Returns the pause before the next operation, or `None` if the node was reachable.
+    pub(crate) fn pause(&mut self) -> Option<Duration> {
+        self.back_off.pause()
+    }
+
+    /// Moves to a new process ID after an indeterminate outcome, since the old process must not
+    /// continue.
+    fn retire_process_if_unknown(&mut self, recorded: &ClientOutcome) {
+        if matches!(recorded, ClientOutcome::Unknown(_)) {
+            self.process += u64::from(self.index.of);
+        }
+    }
+
+    fn count_connection(&mut self, was_reached: bool) {
+        self.back_off.record_attempt(was_reached);
+        if was_reached {
+            self.report.reconnects += u64::from(self.connection_lost);
+        } else {
+            self.report.unreachable += 1;
+        }
+        self.connection_lost = !was_reached;
+    }
+
+    fn count_outcome(&mut self, request: &StoreRequest, outcome: &ClientOutcome) {
+        match outcome {
+            ClientOutcome::Ok(_) => {
+                self.report.ok += 1;
+                self.report.succeeded_after_retry += u64::from(self.attempts.attempt_count() > 1);
+            }
+            ClientOutcome::Failed(note) => {
+                tracing::debug!(%request, %note, "an operation failed");
+                self.report.failed += 1;
+                return;
+            }
+            ClientOutcome::Unknown(note) => {
+                tracing::debug!(%request, %note, "the outcome of an operation is unknown");
+                self.report.unknown += 1;
+            }
+        }
+        for key in request.written_keys() {
+            if !self.report.written.contains(&**key) {
+                self.report.written.insert(Arc::clone(key));
+            }
+        }
+    }
+}
+
+/// Turns an indeterminate outcome into a definite failure if the request changes nothing.
+pub fn fail_indeterminate_read(request: &StoreRequest, outcome: ClientOutcome) -> ClientOutcome {
+    match outcome {
+        ClientOutcome::Unknown(note) if request.is_read_only() => ClientOutcome::Failed(note),
+        outcome => outcome,
+    }
+}

@@ -1,0 +1,193 @@
+//! Determines the files that a plan needs inside the VM: the program under test, the programs that
+//! its cluster file calls, and standard system files.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result};
+
+use super::initramfs::Initramfs;
+use crate::codec;
+use crate::image::{CachedImage, cache};
+use crate::plan::Plan;
+use crate::systems::program::TestedProgram;
+use crate::systems::{SystemPlan, find_program};
+
+/// Utilities that scripts commonly call. Those missing on the host are skipped.
+const SHELL_UTILITIES: [&str; 44] = [
+    "sh", "env", "cat", "ls", "mkdir", "rmdir", "rm", "cp", "mv", "ln", "chmod", "chown", "touch",
+    "mktemp", "echo", "printf", "true", "false", "test", "[", "sleep", "timeout", "date", "id",
+    "hostname", "uname", "head", "tail", "cut", "tr", "sort", "wc", "seq", "tee", "grep", "sed",
+    "awk", "find", "xargs", "basename", "dirname", "readlink", "realpath", "kill",
+];
+
+/// Files under /etc that programs commonly read.
+const ETC_FILES: [&str; 12] = [
+    "passwd",
+    "group",
+    "hosts",
+    "host.conf",
+    "nsswitch.conf",
+    "ld.so.cache",
+    "services",
+    "protocols",
+    "localtime",
+    "ssl/openssl.cnf",
+    "alternatives/awk",
+    "alternatives/java",
+];
+
+/// Directories that every Linux system has.
+const STANDARD_DIRS: [&str; 11] =
+    ["/dev", "/etc", "/proc", "/root", "/run", "/sys", "/tmp", "/usr", "/var", "/var/tmp", "/opt"];
+
+/// Shell keywords and wrappers that may precede a command name.
+const COMMAND_PREFIXES: [&str; 12] =
+    ["if", "then", "else", "elif", "while", "until", "do", "!", "exec", "command", "time", "nohup"];
+
+/// Size limit for scripts that are scanned for commands.
+const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+
+/// Collects the files that the VM needs to run `plan`.
+///
+/// # Errors
+/// A usage error if a required file is missing on the host.
+pub(crate) fn build_initramfs(plan: &Plan, program: Option<&TestedProgram>) -> Result<Initramfs> {
+    let mut initramfs = Initramfs::default();
+    STANDARD_DIRS.iter().for_each(|dir| initramfs.add_dir(dir));
+    for name in ETC_FILES {
+        // Not every host has all of these files.
+        let _ = initramfs.add_path(&Path::new("/etc").join(name));
+    }
+    // All nodes use the C.UTF-8 locale.
+    let _ = initramfs.add_tree(Path::new("/usr/lib/locale/C.utf8"), &|_| true);
+    let squall_exe =
+        std::env::current_exe().context("cannot find the path of the Squall executable")?;
+    add_resolving_shims(&mut initramfs, &squall_exe)?;
+    initramfs.add_symlink("/init", &squall_exe);
+    let tools = SHELL_UTILITIES.iter().filter_map(|name| find_program(name));
+    for tool in tools.chain([PathBuf::from("/bin/sh")]) {
+        add_resolving_shims(&mut initramfs, &tool)?;
+    }
+    let under_test = match program {
+        Some(program) => Some(program.path.clone()),
+        None => plan.system.settings().default_program().ok().map(|(path, _)| path),
+    };
+    match under_test.as_deref().and_then(CachedImage::from_dir) {
+        Some(unpacked) => {
+            initramfs.add_rootfs(&unpacked.root())?;
+            let (path, text) = cache::portable_metadata_file(&unpacked);
+            initramfs.add_generated_file(&path.display().to_string(), text.into_bytes(), 0o644);
+        }
+        None => under_test
+            .iter()
+            .try_for_each(|program| add_resolving_shims(&mut initramfs, program))?,
+    }
+    if let SystemPlan::ClusterFile(settings) = &plan.system {
+        settings
+            .programs
+            .keys()
+            .try_for_each(|program| add_resolving_shims(&mut initramfs, program))?;
+        // Omit the image archive, since nodes run from its unpacked copy.
+        let archive = settings.cluster.image.as_ref().map(|name| settings.files.join(name));
+        let is_needed = |path: &Path| is_cluster_input(path) && archive.as_deref() != Some(path);
+        let files = initramfs.add_tree(&settings.files, &is_needed)?;
+        let scripts = files.iter().filter_map(|file| read_shell_script(file));
+        let called = scripts.chain(json_strings(&codec::to_value(&settings.cluster)));
+        let called: Vec<PathBuf> =
+            called.flat_map(|text| called_programs(&text, &settings.files)).collect();
+        let modules = settings.files.join("node_modules");
+        if modules.is_dir() && called.iter().any(|program| program.ends_with("node")) {
+            initramfs.add_tree(&modules, &|_| true)?;
+        }
+        called.iter().try_for_each(|program| add_resolving_shims(&mut initramfs, program))?;
+        initramfs.add_python_imports(&files)?;
+        if settings.cluster.tls {
+            find_program("openssl")
+                .iter()
+                .try_for_each(|program| add_resolving_shims(&mut initramfs, program))?;
+        }
+    }
+    Ok(initramfs)
+}
+
+/// Adds a program. A Python version manager's shim is replaced by the interpreter that it selects.
+fn add_resolving_shims(initramfs: &mut Initramfs, program: &Path) -> Result<()> {
+    if !program.iter().any(|part| part == "shims") {
+        return initramfs.add_program(program);
+    }
+    let query_args = ["-c", "import sys; print(sys.executable)"];
+    let output = Command::new(program).args(query_args).stdin(Stdio::null()).output();
+    let real = output.ok().map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
+    let Some(real) = real.filter(|real| Path::new(real).is_file()) else {
+        return initramfs.add_program(program);
+    };
+    initramfs.add_program(Path::new(&real))?;
+    initramfs.add_path(program.parent().unwrap_or(program))?;
+    initramfs.add_symlink(&program.display().to_string(), Path::new(&real));
+    Ok(())
+}
+
+/// Returns false for results, build output and hidden files in a cluster file's directory.
+fn is_cluster_input(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    !name.starts_with('.') && !["results", "target", "node_modules"].contains(&&*name)
+}
+
+/// Returns the text of `file` if it is a shell script within the size limit.
+fn read_shell_script(file: &Path) -> Option<String> {
+    let size = fs::metadata(file).ok()?.len();
+    let text = (size <= SCRIPT_BYTES_MAX).then(|| fs::read_to_string(file).ok())??;
+    let first = text.lines().next()?;
+    let is_shell = first.starts_with("#!") && first.trim_end().ends_with("sh");
+    (is_shell || file.extension().is_some_and(|end| end == "sh")).then_some(text)
+}
+
+/// Returns all string values nested in a JSON value.
+fn json_strings(value: &serde_json::Value) -> Vec<String> {
+    match value {
+        serde_json::Value::String(text) => vec![text.clone()],
+        serde_json::Value::Array(values) => values.iter().flat_map(json_strings).collect(),
+        serde_json::Value::Object(fields) => fields.values().flat_map(json_strings).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the installed programs that a shell script calls. Relative paths start at `files_dir`.
+fn called_programs(text: &str, files_dir: &Path) -> Vec<PathBuf> {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let commands =
+        lines.flat_map(|line| line.split([';', '|', '&', '(', ')', '{', '}', '`', '"', '\'']));
+    let first = commands.filter_map(|command| {
+        let is_word = |word: &&str| !COMMAND_PREFIXES.contains(word) && !word.contains('=');
+        command.split_whitespace().find(is_word)
+    });
+    let named = first.filter_map(|word| match word.contains('/') {
+        true => {
+            Some(files_dir.join(word.trim_start_matches("$FILES/"))).filter(|path| path.is_file())
+        }
+        false => find_program(word),
+    });
+    let mut named: Vec<PathBuf> = named.collect();
+    named.sort();
+    named.dedup();
+    named
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_word_of_a_command_is_the_called_program() {
+        let text = "#!/bin/sh\n# cat is not called\nif ! LANG=C grep -q x \"$(ls /)\"; then sort x | wc; fi\n";
+        let names = |text| -> Vec<String> {
+            let names = called_programs(text, Path::new("/usr"));
+            names.iter().filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect()
+        };
+        assert_eq!(names(text), ["grep", "ls", "sort", "wc"]);
+        assert_eq!(names("bin/ls -l; $FILES/bin/wc; bin/curious"), ["ls", "wc"]);
+        assert_eq!(names("curious-program --sort"), [""; 0]);
+    }
+}

@@ -1,0 +1,126 @@
+//! Detects a hung VM from the CPU usage of QEMU and the progress of the VM's clock.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+/// CPU time allowed for one second of VM time. That second has at most 10^9 instructions, and a
+/// slow CPU emulates 20 million per second.
+const CPU_PER_VM_SECOND_MAX: Duration = Duration::from_secs(120);
+
+/// Time that QEMU may stay idle. With a mismatched replay log, it waits for an event forever.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Detector of VM hangs. It measures CPU time, because a busy host may give QEMU little CPU.
+pub(super) struct VmWatchdog {
+    pid: u32,
+    at_s: Option<u64>,
+    /// QEMU's CPU time at the start of the current VM second.
+    cpu_at_second_start: Duration,
+    /// QEMU's CPU usage when it was last seen active, and the time of that observation.
+    last_active: (ProcessCpuTimes, Instant),
+}
+
+/// CPU time and run-queue wait time of a process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ProcessCpuTimes {
+    used: Duration,
+    /// Time spent runnable but waiting for a CPU.
+    waited: Duration,
+}
+
+impl VmWatchdog {
+    pub(super) fn new(pid: u32) -> VmWatchdog {
+        let times = ProcessCpuTimes::from_pid(pid);
+        VmWatchdog {
+            pid,
+            at_s: None,
+            cpu_at_second_start: times.used,
+            last_active: (times, Instant::now()),
+        }
+    }
+
+    pub(super) fn detect_hang(&mut self, at_s: Option<u64>) -> Option<String> {
+        self.detect_hang_from_sample(at_s, ProcessCpuTimes::from_pid(self.pid), Instant::now())
+    }
+
+    fn detect_hang_from_sample(
+        &mut self,
+        at_s: Option<u64>,
+        times: ProcessCpuTimes,
+        now: Instant,
+    ) -> Option<String> {
+        let ProcessCpuTimes { used, waited } = times;
+        if at_s != self.at_s {
+            (self.at_s, self.cpu_at_second_start) = (at_s, used);
+        }
+        // An idle process still wakes briefly and may wait for a CPU then, so ignore small
+        // increases.
+        if used >= self.last_active.0.used + Duration::from_millis(50)
+            || waited >= self.last_active.0.waited + Duration::from_secs(5)
+        {
+            self.last_active = (times, now);
+        }
+        let phase =
+            at_s.map_or("before the run began".into(), |at_s| format!("after {at_s} s of VM time"));
+        if now.duration_since(self.last_active.1) > IDLE_TIMEOUT {
+            return Some(format!("the VM hung (idle and making no progress) {phase}"));
+        }
+        let is_stuck = used.saturating_sub(self.cpu_at_second_start) > CPU_PER_VM_SECOND_MAX;
+        is_stuck.then(|| format!("the VM's clock stopped advancing {phase}"))
+    }
+}
+
+impl ProcessCpuTimes {
+    fn from_pid(pid: u32) -> ProcessCpuTimes {
+        let text = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        // Skip to the last `) `, since the command name may contain any character
+        // (proc_pid_stat(5)).
+        let fields = text.rsplit_once(") ").map_or("", |(_, fields)| fields).split(' ');
+        let ticks: u64 =
+            fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
+        // A clock tick is 10 ms on all current Linux systems.
+        ProcessCpuTimes { used: Duration::from_millis(ticks * 10), waited: run_queue_wait(pid) }
+    }
+}
+
+/// Returns the total run-queue wait time of a process's threads
+/// (Documentation/scheduler/sched-stats), or zero if the kernel does not record it.
+fn run_queue_wait(pid: u32) -> Duration {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let waited_ns = threads.filter_map(|thread| {
+        let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        text.split(' ').nth(1)?.parse::<u64>().ok()
+    });
+    Duration::from_nanos(waited_ns.sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_or_stuck_vm_is_hung_but_a_starved_one_is_not() {
+        let (start, s) = (Instant::now(), Duration::from_secs);
+        let cpu_times = |used_s, waited_s| ProcessCpuTimes { used: s(used_s), waited: s(waited_s) };
+        let new = || VmWatchdog {
+            pid: 0,
+            at_s: None,
+            cpu_at_second_start: s(0),
+            last_active: (cpu_times(0, 0), start),
+        };
+        let mut starved = new();
+        for minute in 0..100 {
+            // One VM second takes about an hour, because other processes occupy the CPUs.
+            let (times, now) = (cpu_times(0, 59 * minute), start + s(59 * minute));
+            assert_eq!(starved.detect_hang_from_sample(Some(minute / 60), times, now), None);
+        }
+        let mut idle = new();
+        assert_eq!(idle.detect_hang_from_sample(Some(3), cpu_times(1, 0), start + s(1)), None);
+        let why = idle.detect_hang_from_sample(Some(3), cpu_times(1, 4), start + s(62)).unwrap();
+        assert!(why.ends_with("no progress) after 3 s of VM time"), "{why}");
+        let mut stuck = new();
+        assert_eq!(stuck.detect_hang_from_sample(None, cpu_times(119, 0), start + s(30)), None);
+        let why = stuck.detect_hang_from_sample(None, cpu_times(121, 0), start + s(31)).unwrap();
+        assert!(why.contains("stopped advancing before the run began"), "{why}");
+    }
+}

@@ -1,0 +1,308 @@
+//! Creates the files of an image's root file system. All paths are resolved within that root, so
+//! that no write can escape it.
+
+use std::ffi::{CString, OsStr, OsString};
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use rustix::fs::{
+    AtFlags, FileType, Gid, Mode, OFlags, ResolveFlags, Timespec, Timestamps, Uid, XattrFlags,
+};
+use rustix::io::Errno;
+
+/// Number of user IDs mapped in a sandbox. Files with a higher ID are given to `nobody`.
+const N_MAPPED_IDS: u64 = 65_536;
+const NOBODY: u32 = 65_534;
+
+/// Handle to the root file system of an image.
+pub(crate) struct ImageRootfs {
+    root: OwnedFd,
+    /// True if files get the owners that the image specifies, which requires root.
+    keeps_owners: bool,
+    /// Cached descriptor of the directory in which the previous file was created.
+    last_parent: Option<(PathBuf, OwnedFd)>,
+}
+
+/// Mode, owner and modification time of a file in a layer.
+pub(super) struct LayerFileAttributes {
+    pub(super) mode: u32,
+    pub(super) uid: u64,
+    pub(super) gid: u64,
+    pub(super) modified_s: i64,
+}
+
+impl ImageRootfs {
+    pub(crate) fn open(root: &Path, keeps_owners: bool) -> Result<ImageRootfs> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let root = rustix::fs::open(root, flags, Mode::empty())
+            .with_context(|| format!("cannot open {}", root.display()))?;
+        Ok(ImageRootfs { root, keeps_owners, last_parent: None })
+    }
+
+    /// Opens the parent directory of `path`, creating it if necessary, and returns it with the file
+    /// name. Symlinks are resolved within the image's root.
+    fn open_parent(&mut self, path: &Path) -> io::Result<(OwnedFd, OsString)> {
+        let name = path.file_name().unwrap_or(OsStr::new(".")).to_owned();
+        let parent = path.parent().unwrap_or(Path::new(""));
+        if let Some((_, last)) = self.last_parent.as_ref().filter(|(last, _)| last == parent) {
+            return Ok((last.try_clone()?, name));
+        }
+        let dir = match self.open_dir(parent) {
+            Err(Errno::NOENT) => self.create_dir_all(parent)?,
+            found => found?,
+        };
+        self.last_parent = Some((parent.to_owned(), dir.try_clone()?));
+        Ok((dir, name))
+    }
+
+    fn open_dir(&self, path: &Path) -> rustix::io::Result<OwnedFd> {
+        self.open_dir_with(path, OFlags::empty())
+    }
+
+    fn open_dir_with(&self, path: &Path, extra_flags: OFlags) -> rustix::io::Result<OwnedFd> {
+        let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+        rustix::fs::openat2(
+            &self.root,
+            path,
+            OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC | extra_flags,
+            Mode::empty(),
+            ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS,
+        )
+    }
+
+    /// Opens the directory `path`, creating it and any missing parents.
+    pub(crate) fn create_dir_all(&self, path: &Path) -> io::Result<OwnedFd> {
+        let mut dir = self.open_dir(Path::new(""))?;
+        let mut done = PathBuf::new();
+        for name in path.iter() {
+            done.push(name);
+            dir = match self.open_dir(&done) {
+                Err(Errno::NOENT) => {
+                    match rustix::fs::mkdirat(&dir, name, Mode::from_raw_mode(0o755)) {
+                        Err(Errno::EXIST) => {
+                            let why = format!("/{} is a dangling symbolic link", done.display());
+                            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+                        }
+                        made => made?,
+                    }
+                    self.open_dir(&done)?
+                }
+                found => found?,
+            };
+        }
+        Ok(dir)
+    }
+
+    /// Returns true if `path` exists within the image's root.
+    pub(crate) fn exists(&self, path: &Path) -> bool {
+        let (flags, within) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::IN_ROOT);
+        rustix::fs::openat2(&self.root, path, flags, Mode::empty(), within).is_ok()
+    }
+
+    /// Opens `path` with `O_PATH`, first creating an empty file if it does not exist.
+    pub(crate) fn open_or_create_file(&self, path: &Path) -> io::Result<OwnedFd> {
+        let open = |flags: OFlags| {
+            let flags = flags | OFlags::CLOEXEC;
+            let (mode, within) = (Mode::from_raw_mode(0o644), ResolveFlags::IN_ROOT);
+            let mode = if flags.contains(OFlags::CREATE) { mode } else { Mode::empty() };
+            rustix::fs::openat2(&self.root, path, flags, mode, within)
+        };
+        match open(OFlags::PATH) {
+            Err(Errno::NOENT) => {
+                self.create_dir_all(path.parent().unwrap_or(Path::new("")))?;
+                // For a dangling symlink, this creates its target.
+                open(OFlags::WRONLY | OFlags::CREATE)?;
+                Ok(open(OFlags::PATH)?)
+            }
+            found => Ok(found?),
+        }
+    }
+
+    /// Removes the file or directory tree at `path`, if there is one.
+    pub(super) fn remove(&mut self, path: &Path) -> Result<()> {
+        let (Some(parent_path), Some(name)) = (path.parent(), path.file_name()) else {
+            bail!("cannot remove the root directory of the image");
+        };
+        // The cached parent directory may be among the removed ones.
+        self.last_parent = None;
+        let parent = match self.open_dir(parent_path) {
+            Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),
+            found => found.context("cannot open the parent directory")?,
+        };
+        match rustix::fs::unlinkat(&parent, name, AtFlags::empty()) {
+            Ok(()) | Err(Errno::NOENT) => Ok(()),
+            Err(Errno::ISDIR | Errno::PERM) => {
+                std::fs::remove_dir_all(proc_fd_path(&parent).join(name))
+                    .context("cannot remove a directory")
+            }
+            Err(error) => Err(error).context("cannot remove a file"),
+        }
+    }
+
+    /// Returns the file names in a directory; empty if `path` is missing or is a symlink.
+    pub(super) fn list_dir(&self, path: &Path) -> Result<Vec<OsString>> {
+        let dir = match self.open_dir_with(path, OFlags::NOFOLLOW) {
+            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(Vec::new()),
+            found => found.context("cannot open a directory")?,
+        };
+        let entries = std::fs::read_dir(proc_fd_path(&dir)).context("cannot read a directory")?;
+        entries.map(|entry| Ok(entry?.file_name())).collect()
+    }
+
+    /// Returns true if `name` is a directory, without following symlinks.
+    fn is_real_dir(parent: &OwnedFd, name: &OsStr) -> bool {
+        let data = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW);
+        data.is_ok_and(|data| FileType::from_raw_mode(data.st_mode) == FileType::Directory)
+    }
+
+    pub(super) fn create_dir(
+        &mut self,
+        path: &Path,
+        attributes: &LayerFileAttributes,
+    ) -> Result<()> {
+        let (parent, name) = self.open_parent(path)?;
+        if !ImageRootfs::is_real_dir(&parent, &name) {
+            self.remove(path)?;
+            rustix::fs::mkdirat(&parent, &name, Mode::from_raw_mode(0o700))
+                .context("cannot create the file or directory")?;
+        }
+        self.set_attributes(&parent, &name, attributes)
+    }
+
+    /// Creates a file, replacing any existing one, and calls `fill` to write its content.
+    pub(super) fn create_file(
+        &mut self,
+        path: &Path,
+        attributes: &LayerFileAttributes,
+        capability: Option<&[u8]>,
+        fill: impl FnOnce(&mut File) -> Result<()>,
+    ) -> Result<()> {
+        let (parent, name) = self.open_parent(path)?;
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let open = || rustix::fs::openat(&parent, &name, flags, Mode::from_raw_mode(0o600));
+        let opened = match open() {
+            Err(Errno::EXIST) => {
+                self.remove(path)?;
+                open()
+            }
+            opened => opened,
+        };
+        let mut file = File::from(opened.context("cannot create the file or directory")?);
+        fill(&mut file)?;
+        self.set_attributes(&parent, &name, attributes)?;
+        if let Some(capability) = capability.filter(|_| self.keeps_owners) {
+            // Ignore errors: without the capability, the program itself reports the missing
+            // privilege.
+            let _ = rustix::fs::fsetxattr(
+                &file,
+                c"security.capability",
+                capability,
+                XattrFlags::empty(),
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn create_symlink(
+        &mut self,
+        path: &Path,
+        target: &[u8],
+        attributes: &LayerFileAttributes,
+    ) -> Result<()> {
+        let target = CString::new(target).context("invalid link target")?;
+        let (parent, name) = self.open_parent(path)?;
+        self.remove(path)?;
+        rustix::fs::symlinkat(target.as_c_str(), &parent, &name).context("cannot create a link")?;
+        self.set_owner(&parent, &name, attributes)
+    }
+
+    /// Creates a hard link at `path` to the image's file `target`.
+    pub(super) fn create_hard_link(&mut self, path: &Path, target: &Path) -> Result<()> {
+        let (from, file) = self.open_parent(target)?;
+        let (parent, name) = self.open_parent(path)?;
+        if path == target {
+            return Ok(());
+        }
+        self.remove(path)?;
+        match rustix::fs::linkat(&from, &file, &parent, &name, AtFlags::empty()) {
+            Err(Errno::NOENT) => bail!("the link's target {} does not exist", target.display()),
+            made => made.context("cannot create a link"),
+        }
+    }
+
+    pub(super) fn create_fifo(
+        &mut self,
+        path: &Path,
+        attributes: &LayerFileAttributes,
+    ) -> Result<()> {
+        let (parent, name) = self.open_parent(path)?;
+        self.remove(path)?;
+        rustix::fs::mknodat(&parent, &name, FileType::Fifo, Mode::from_raw_mode(0o600), 0)
+            .context("cannot create a named pipe")?;
+        self.set_attributes(&parent, &name, attributes)
+    }
+
+    /// Sets owner, mode and mtime. The owner comes first, because `chown` clears set-ID bits.
+    fn set_attributes(
+        &self,
+        parent: &OwnedFd,
+        name: &OsStr,
+        attributes: &LayerFileAttributes,
+    ) -> Result<()> {
+        self.set_owner(parent, name, attributes)?;
+        // `chmodat` follows symlinks, but `name` is known not to be one. If owners are not kept,
+        // the node owns all files, so grant the owner the access that another user would have had.
+        let owner_bits = 0o600 | if attributes.mode & 0o111 == 0 { 0 } else { 0o100 };
+        let mode = if self.keeps_owners {
+            attributes.mode & 0o7777
+        } else {
+            attributes.mode & 0o777 | owner_bits
+        };
+        rustix::fs::chmodat(parent, name, Mode::from_raw_mode(mode), AtFlags::empty())
+            .context("cannot set the file mode")?;
+        let time = Timespec { tv_sec: attributes.modified_s, tv_nsec: 0 };
+        let times = Timestamps { last_access: time, last_modification: time };
+        rustix::fs::utimensat(parent, name, &times, AtFlags::SYMLINK_NOFOLLOW)
+            .context("cannot set the modification time")
+    }
+
+    fn set_owner(
+        &self,
+        parent: &OwnedFd,
+        name: &OsStr,
+        attributes: &LayerFileAttributes,
+    ) -> Result<()> {
+        if !self.keeps_owners {
+            return Ok(());
+        }
+        let id = |id: u64| u32::try_from(id).ok().filter(|_| id < N_MAPPED_IDS).unwrap_or(NOBODY);
+        let (uid, gid) = (Uid::from_raw(id(attributes.uid)), Gid::from_raw(id(attributes.gid)));
+        rustix::fs::chownat(parent, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)
+            .context("cannot set the file owner")
+    }
+}
+
+/// Returns the `/proc/self/fd` path of an open directory, for APIs that take a path.
+fn proc_fd_path(dir: &OwnedFd) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", dir.as_fd().as_raw_fd()))
+}
+
+/// Converts a path in a layer into a path relative to the image's root.
+///
+/// # Errors
+/// If the path contains `..`.
+pub(super) fn sanitize_layer_path(path: &[u8]) -> Result<PathBuf> {
+    let mut names = PathBuf::new();
+    for name in path.split(|byte| *byte == b'/') {
+        match name {
+            b"" | b"." => {}
+            b".." => bail!("the path points outside the image"),
+            name => names.push(OsString::from_vec(name.to_vec())),
+        }
+    }
+    Ok(names)
+}

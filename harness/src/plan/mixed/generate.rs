@@ -1,0 +1,134 @@
+//! Chooses the parts of a mixed workload for a store, and their shares of the request rate.
+
+use rand::RngExt;
+use squall_workloads::{
+    ClientFunction, Options, RetryPolicy, TransactionWorkloadKind, WorkloadKind,
+};
+
+use super::{MixedPart, MixedWorkload};
+use crate::plan::{Bind, WorkloadPlan};
+use crate::seed::generator;
+use crate::systems::SystemPlan;
+
+/// Clients per additional workload: just enough to contend with each other.
+const CLIENTS_PER_PART: u32 = 3;
+
+/// Combined rate of the additional workloads, as a percentage of the first workload's rate.
+const SHARE_PERCENT: u32 = 40;
+
+/// Minimum rate of an additional workload, in operations per second.
+pub(super) const RATE_MIN: u32 = 15;
+
+/// Base rate for the percentages if the first workload's rate is unlimited.
+const FALLBACK_BASE_RATE: u32 = 1_000;
+
+/// Operations per key in the additional workloads; low, so that there are always fresh keys.
+const OPS_PER_KEY: u32 = 60;
+
+/// Rate of each pinned client, as a percentage of the first workload's rate.
+const PINNED_RATE_PERCENT: u32 = 8;
+
+/// Maximum number of nodes with pinned clients. With a reader and a writer each, ten share a key.
+const PINNED_NODES_MAX: u32 = 5;
+
+impl MixedWorkload {
+    /// Combines all workloads that `system` supports, at random rates. `options` apply to the
+    /// first.
+    pub(crate) fn generate(system: &SystemPlan, options: &Options, seed: u64) -> MixedWorkload {
+        let mut parts = supported_workloads(system, options);
+        let mut rng = generator(seed, "workload.shares");
+        let weights: Vec<u32> = parts.iter().skip(1).map(|_| rng.random_range(1..=4)).collect();
+        let total_weight = weights.iter().sum::<u32>().max(1);
+        let rate = if options.rate == 0 { FALLBACK_BASE_RATE } else { options.rate };
+        let shared = rate / 100 * SHARE_PERCENT;
+        for (part, weight) in parts.iter_mut().skip(1).zip(weights) {
+            part.options_mut().rate = (shared * weight / total_weight).max(RATE_MIN);
+        }
+        let pinned = pinned_part(system, &parts, rate);
+        let mut mixed =
+            MixedWorkload(parts.into_iter().map(MixedPart::from).chain(pinned).collect());
+        mixed.set_seed(seed);
+        mixed
+    }
+}
+
+/// Returns a workload with a reader and a writer pinned to each node, if the other clients follow
+/// the leader. It prefers sets, because the next write to a register hides a missed update.
+fn pinned_part(system: &SystemPlan, parts: &[WorkloadPlan], rate: u32) -> Option<MixedPart> {
+    let has = |kind: &WorkloadKind| {
+        parts.iter().any(|part| part.objects() == Some(*kind))
+            && system.settings().has_guarantee_for(kind.name())
+    };
+    let kind = [WorkloadKind::Set, WorkloadKind::Register].into_iter().find(has)?;
+    let clients = 2 * system.nodes().min(PINNED_NODES_MAX);
+    let options = Options {
+        clients,
+        clients_per_key: clients,
+        ops_per_key: 2 * OPS_PER_KEY,
+        rate: (rate / 100 * PINNED_RATE_PERCENT * clients).max(RATE_MIN),
+        ..Options::default()
+    };
+    let is_needed = system.nodes() > 1 && Bind::default_for(system) != Bind::Node;
+    is_needed.then(|| MixedPart { workload: WorkloadPlan::from_kind(kind, options), posted: true })
+}
+
+/// Returns the workloads that `system` supports. The first gets `options`; the others are smaller.
+fn supported_workloads(system: &SystemPlan, options: &Options) -> Vec<WorkloadPlan> {
+    let small_options = Options {
+        clients: CLIENTS_PER_PART,
+        clients_per_key: CLIENTS_PER_PART,
+        ops_per_key: OPS_PER_KEY,
+        retry: RetryPolicy::None,
+        cas_percent: 0,
+        deletes_percent: 0,
+        ..options.clone()
+    };
+    let settings = system.settings();
+    if let Some(declared) = settings.declared_workloads() {
+        let to_workload = |(index, name): (usize, &str)| {
+            let options = if index == 0 { options } else { &small_options };
+            WorkloadPlan::named(name, options.clone())
+        };
+        let declared: Vec<WorkloadPlan> =
+            declared.into_iter().enumerate().filter_map(to_workload).collect();
+        return if declared.is_empty() {
+            vec![WorkloadPlan::Register(options.clone())]
+        } else {
+            declared
+        };
+    }
+    let has =
+        |functions: &[ClientFunction]| functions.iter().all(|f| settings.functions().contains(f));
+    let mut kinds = vec![WorkloadPlan::Register(options.clone())];
+    // With idempotency keys, all retries of a request count as one operation.
+    let retry =
+        if settings.has_idempotency_keys() { RetryPolicy::Idempotent } else { RetryPolicy::None };
+    if has(&[ClientFunction::Cas]) {
+        kinds.push(WorkloadPlan::Register(Options {
+            cas_percent: 50,
+            retry,
+            ..small_options.clone()
+        }));
+    }
+    if settings.supports_deletes() {
+        kinds
+            .push(WorkloadPlan::Register(Options { deletes_percent: 20, ..small_options.clone() }));
+    }
+    if has(&[ClientFunction::Increment, ClientFunction::ReadCounter]) {
+        kinds.push(WorkloadPlan::Counter(Options { retry, ..small_options.clone() }));
+    }
+    if has(&[ClientFunction::AddElement, ClientFunction::ReadSet]) {
+        kinds.push(WorkloadPlan::from_kind(WorkloadKind::Set, small_options.clone()));
+    }
+    for kind in TransactionWorkloadKind::ALL {
+        let support = if kind.is_single_op() {
+            settings.check_queue_and_lock_support()
+        } else {
+            settings.check_transaction_support()
+        };
+        let part =
+            WorkloadPlan::named(kind.name(), small_options.clone()).filter(|_| support.is_ok());
+        kinds.extend(part);
+    }
+    kinds
+}

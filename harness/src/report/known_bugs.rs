@@ -1,0 +1,55 @@
+//! Finds known bugs of the system under test that could explain a safety violation.
+
+use squall_checker::check::ViolationClass;
+use squall_checker::history::mark::HistoryHeader;
+use squall_checker::verdict::Verdict;
+
+use super::Report;
+use crate::codec;
+use crate::plan::PLAN_FIELD;
+use crate::systems::etcd;
+use crate::systems::known::{KnownBug, KnownBugMatch, RunFacts, matching_bugs};
+
+/// Returns the known bugs that could explain the verdict. Only safety violations have any.
+pub(super) fn known_bugs(report: &Report) -> Vec<KnownBugMatch> {
+    let result = &report.judgement;
+    let violations =
+        result.findings.iter().filter(|finding| finding.class == Some(ViolationClass::Safety));
+    let verdict: Vec<&str> = violations.map(|finding| finding.message.as_str()).collect();
+    let Some(header) = report.header.as_ref() else { return Vec::new() };
+    if result.verdict != Verdict::Invalid || verdict.is_empty() {
+        return Vec::new();
+    }
+    let effective = report.numbers.faults.iter().filter(|fault| fault.bit);
+    let has_crashed =
+        result.findings.iter().any(|finding| finding.class == Some(ViolationClass::Crash));
+    let ran = RunFacts {
+        system: header.system.clone(),
+        nodes: header.nodes.len(),
+        faults: effective.map(|fault| fault.kind.clone()).collect(),
+        has_crashed,
+        verdict: verdict.join("; "),
+    };
+    matching_bugs(&listed_bugs(header), &ran)
+}
+
+/// Returns the known bugs listed in the run's cluster file, or else the built-in list for etcd.
+fn listed_bugs(header: &HistoryHeader) -> Vec<KnownBug> {
+    let plan = header.extra.get(PLAN_FIELD);
+    let listed = plan.and_then(|plan| plan.pointer("/system/cluster-file/cluster/known"));
+    match listed {
+        Some(listed) => codec::from_value(listed).unwrap_or_default(),
+        None => etcd::known_bugs(&header.system),
+    }
+}
+
+/// Returns the report lines that list the matching known bugs.
+pub(super) fn report_lines(report: &Report) -> Vec<String> {
+    let bugs = known_bugs(report);
+    let head = (!bugs.is_empty())
+        .then(|| "  known bugs in this release that could explain the violation:".to_owned());
+    let line = |found: &KnownBugMatch| {
+        format!("    {}: {} (fixed in {})", found.reference, found.about, found.fixed_in)
+    };
+    head.into_iter().chain(bugs.iter().map(line)).collect()
+}

@@ -1,0 +1,137 @@
+//! Renders the report section that justifies the verdict: a counterexample or the supporting
+//! evidence.
+
+use maud::{Markup, html};
+use squall_checker::verdict::Verdict;
+
+use crate::report::isolation;
+use crate::report::page::to_sentence;
+use crate::report::summary::{ObjectViolation, ReportSummary};
+use crate::report::witness::short_text::processes_to_clients;
+use crate::report::witness::witness_figure;
+use crate::report::{PageInputs, Report};
+
+pub(super) fn section_title(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Valid => "Why the run is valid",
+        Verdict::Invalid => "Counterexample",
+        Verdict::Unknown => "Why the verdict is unknown",
+        Verdict::Vacuous => "Why the run is vacuous",
+        Verdict::HarnessError => "Why the run failed",
+    }
+}
+
+pub(super) fn render_section(
+    report: &Report,
+    inputs: &PageInputs<'_>,
+    summary: &ReportSummary<'_>,
+) -> Markup {
+    html! {
+        // Unless the verdict is invalid, show its reasons even if some object has a violation.
+        @match summary.violations.split_first() {
+            Some((first, others)) if summary.verdict == Verdict::Invalid => {
+                (render_witness(inputs, first))
+                (suggested_commands(summary))
+                (self::other_violations(inputs, others, summary.more_violations))
+            }
+            _ => { (verdict_reasons(report)) (isolation_section(report)) (suggested_commands(summary)) }
+        }
+    }
+}
+
+/// Renders the isolation levels and the violation that decided the verdict, if any.
+fn isolation_section(report: &Report) -> Markup {
+    let Some(levels) = &report.judgement.levels else { return html! {} };
+    html! {
+        @if let Some(figure) = isolation::violation_section(levels) { (figure.render_body()) }
+        (isolation::levels_table(levels))
+    }
+}
+
+fn render_witness(inputs: &PageInputs<'_>, violation: &ObjectViolation) -> Markup {
+    let Some(witness) = &violation.witness else { return html! {} };
+    html! {
+        ol.why {
+            @for fact in std::iter::once(&witness.sentence).chain(&witness.because) {
+                li { (to_sentence(&processes_to_clients(inputs.history, fact))) }
+            }
+        }
+        @if let Some(exhibit) = witness_figure(inputs.history, witness) { (exhibit.render_body()) }
+    }
+}
+
+/// Number of further violations shown with diagrams; the rest are collapsed and shown as text.
+const LISTED_MAX: usize = 5;
+
+/// Renders the violations on further objects, each with its witness if it has one.
+fn other_violations(
+    inputs: &PageInputs<'_>,
+    others: &[ObjectViolation],
+    n_omitted: usize,
+) -> Markup {
+    let (proved, unproved): (Vec<_>, Vec<_>) =
+        others.iter().partition(|violation| violation.witness.is_some());
+    html! {
+        @if !proved.is_empty() { h3 { "Other objects that violate the rule: " (others.len() + n_omitted) } }
+        @let (listed, rest) = proved.split_at(proved.len().min(LISTED_MAX));
+        @for violation in listed { (collapsible_violation(violation, render_witness(inputs, violation))) }
+        @if !rest.is_empty() {
+            details {
+                summary { "Show " (rest.len()) " more" }
+                @for violation in rest {
+                    @let text = violation.witness.as_ref().map(|witness| witness.text());
+                    @let text = text.map(|text| processes_to_clients(inputs.history, &text));
+                    (collapsible_violation(violation, html! { pre { (text.unwrap_or_default()) } }))
+                }
+            }
+        }
+        @if !unproved.is_empty() {
+            p.note {
+                "Also not valid: "
+                @for (index, violation) in unproved.iter().enumerate() {
+                    @if index > 0 { ", " }
+                    (violation.object)
+                }
+                @if n_omitted > 0 { " and " (n_omitted) " more" }
+                "."
+            }
+        }
+    }
+}
+
+fn collapsible_violation(violation: &ObjectViolation, proof: Markup) -> Markup {
+    html! {
+        details {
+            summary {
+                b { (violation.object) } " "
+                (violation.sentence.as_deref().unwrap_or_default())
+            }
+            (proof)
+        }
+    }
+}
+
+/// Renders the message and evidence of the finding that decided the verdict.
+fn verdict_reasons(report: &Report) -> Markup {
+    let Some(finding) = report.judgement.decisive_finding() else { return html! {} };
+    html! {
+        ol.why {
+            li { (to_sentence(&finding.message)) }
+            @for line in finding.evidence.iter().take(20) { li { (line) } }
+            @if finding.verdict == Verdict::Valid {
+                li { "The checker produced a proof for each result, and verified that proof \
+                     against the history." }
+            }
+        }
+    }
+}
+
+fn suggested_commands(summary: &ReportSummary<'_>) -> Markup {
+    html! {
+        dl.commands {
+            @for next in &summary.next {
+                div { dt { (next.what) } dd { code { (next.command) } } }
+            }
+        }
+    }
+}

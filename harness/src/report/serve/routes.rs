@@ -1,0 +1,283 @@
+//! Routes the HTTP requests of `squall serve` to pages and files.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use http_body_util::channel::Channel;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Bytes;
+use hyper::header::{self, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+use serde_json::json;
+use squall_checker::history::History;
+
+use super::jobs::{self, JOB_KINDS};
+use super::query::{ListQuery, ROWS_PER_PAGE, SortColumn, VERDICTS, url_decode, url_encode};
+use super::runs::{RunIndex, is_in_progress};
+use super::{TrendsPageFn, download};
+use crate::report::runs_page::{RunListRow, RunListing, render_live_page};
+use crate::results::RunDirectory;
+use crate::tasks;
+
+/// Path of the campaign trends page. Its links are relative to the results directory.
+const TRENDS_PATH: &str = "nights.html";
+
+pub(super) type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
+
+/// The files of a run that may be served, with their content types.
+pub(in crate::report) const RUN_FILES: [(&str, &str); 14] = [
+    ("report.html", HTML),
+    ("report.json", JSON),
+    ("report.txt", TEXT),
+    ("verdict.json", JSON),
+    ("plan.json", JSON),
+    ("replay.json", JSON),
+    ("resolved.json", JSON),
+    ("history.jsonl", TEXT),
+    ("squall.log", TEXT),
+    ("witness.txt", TEXT),
+    ("witness.html", HTML),
+    ("witness.svg", "image/svg+xml"),
+    ("spacetime.html", HTML),
+    ("spacetime.svg", "image/svg+xml"),
+];
+
+const HTML: &str = "text/html; charset=utf-8";
+const JSON: &str = "application/json";
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// State of the server: the run index and the listening address.
+#[derive(Debug)]
+pub(super) struct ResultsSite {
+    runs: Arc<RunIndex>,
+    trends_page: TrendsPageFn,
+    address: SocketAddr,
+}
+
+impl ResultsSite {
+    pub(super) fn new(dir: &Path, trends_page: TrendsPageFn, address: SocketAddr) -> ResultsSite {
+        ResultsSite { runs: Arc::new(RunIndex::new(dir)), trends_page, address }
+    }
+
+    /// Fills the run cache in the background, ahead of the first request.
+    pub(super) fn warm_cache(&self) {
+        let runs = self.runs.clone();
+        tokio::task::spawn_blocking(move || runs.entries());
+    }
+
+    pub(super) async fn response<B>(&self, request: &Request<B>) -> Response<ResponseBody> {
+        if request.method() != Method::GET && request.method() != Method::HEAD {
+            return error_response(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "only GET requests are supported",
+            );
+        }
+        if !self.is_allowed_host(request.headers().get(header::HOST)) {
+            return error_response(StatusCode::MISDIRECTED_REQUEST, "unknown host name");
+        }
+        let query = ListQuery::parse(request.uri().query().unwrap_or_default());
+        let path = url_decode(request.uri().path().trim_start_matches('/'));
+        let (runs, trends_page) = (self.runs.clone(), self.trends_page);
+        // Routing reads files, so it runs on a blocking thread.
+        let answer = tasks::run_blocking(move || route(&runs, trends_page, &path, &query)).await;
+        answer.unwrap_or_else(|_| {
+            error_response(StatusCode::INTERNAL_SERVER_ERROR, "failed to render this page")
+        })
+    }
+
+    /// Checks the `Host` header to prevent DNS rebinding, in which another site points its own name
+    /// at this server in order to read its pages.
+    fn is_allowed_host(&self, host: Option<&HeaderValue>) -> bool {
+        let Some(host) = host.and_then(|host| host.to_str().ok()) else { return false };
+        let name = host.rsplit_once(':').map_or(host, |(name, port)| {
+            if port.bytes().all(|digit| digit.is_ascii_digit()) { name } else { host }
+        });
+        let address = name.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+        name == "localhost" || address.is_ok_and(|ip| ip.is_loopback() || !self.is_loopback())
+    }
+
+    fn is_loopback(&self) -> bool {
+        self.address.ip().is_loopback()
+    }
+}
+
+fn route(
+    runs: &RunIndex,
+    trends_page: TrendsPageFn,
+    path: &str,
+    query: &ListQuery,
+) -> Response<ResponseBody> {
+    let not_found = || error_response(StatusCode::NOT_FOUND, "page not found");
+    if path.is_empty() {
+        return ok_response(
+            HTML,
+            render_listing(runs, query, |listing| listing.to_html()).into_bytes(),
+        );
+    }
+    if path == "runs.json" {
+        let to_json = |listing: &RunListing<'_>| {
+            let runs: Vec<_> = listing.rows.iter().map(|row| &row.card).collect();
+            json!({"found": listing.counts.0, "all": listing.counts.1, "runs": runs}).to_string()
+        };
+        // List only runs by default, because clients of earlier releases do not know about jobs.
+        let kind = if query.kind.is_empty() { "run" } else { &query.kind };
+        let query = ListQuery { kind: kind.to_owned(), ..query.clone() };
+        return ok_response(JSON, render_listing(runs, &query, to_json).into_bytes());
+    }
+    if path == TRENDS_PATH {
+        return match trends_page(runs.dir()) {
+            Ok(Some(page)) => ok_response(HTML, add_back_links(page.into_bytes(), "")),
+            Ok(None) => not_found(),
+            Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
+        };
+    }
+    if let Some(run) = path.strip_suffix(".tar.gz").and_then(|name| runs.find(name)) {
+        return archive_response(run);
+    }
+    let (name, file) = path.rsplit_once('/').unwrap_or((path, ""));
+    let Some(dir) = runs.resolve_subdir(name) else { return not_found() };
+    let run = RunDirectory::from_path(&dir);
+    let job = JOB_KINDS.iter().find(|job| dir.join(job.page).is_file());
+    let page = job.map_or("report.html", |job| job.page);
+    if file.is_empty() && !dir.join(page).exists() {
+        return live_response(&run, name).unwrap_or_else(not_found);
+    }
+    let file = if file.is_empty() { page } else { file };
+    let is_log = file == "log.txt" && dir.parent().is_some_and(|it| it.ends_with("nodes"));
+    let run_file_type =
+        RUN_FILES.into_iter().find(|(known, _)| *known == file).map(|(_, kind)| kind);
+    let job_file_type = || match file.rsplit('.').next() {
+        _ if JOB_KINDS.iter().any(|job| job.page == file) => Some(HTML),
+        _ if !jobs::JOB_FILES.contains(&file) => None,
+        Some("json") => Some(JSON),
+        _ => Some(TEXT),
+    };
+    let Some(kind) = run_file_type.or_else(job_file_type).or(is_log.then_some(TEXT)) else {
+        return not_found();
+    };
+    match std::fs::read(dir.join(file)) {
+        Ok(bytes) if kind == HTML => ok_response(kind, add_back_links(bytes, name)),
+        Ok(bytes) => ok_response(kind, bytes),
+        Err(_) => not_found(),
+    }
+}
+
+/// Adds links to the run list and to the run's parent job. They work only on the server.
+fn add_back_links(page: Vec<u8>, name: &str) -> Vec<u8> {
+    let page = match String::from_utf8(page) {
+        Ok(page) => page,
+        Err(error) => return error.into_bytes(),
+    };
+    let mut links = "<a href=\"/\">all runs</a>".to_owned();
+    if let Some((job, _)) = name.split_once('/') {
+        links += &format!(" <a href=\"/{}/\">back</a>", url_encode(job));
+    }
+    // Comparison and gate pages written before 0.2 include the subcommand in the breadcrumb.
+    for marker in ["<b>squall</b>", "<b>squall compare</b>", "<b>squall gate</b>"] {
+        if page.contains(marker) {
+            return page.replacen(marker, &links, 1).into_bytes();
+        }
+    }
+    page.replacen("<main>", &format!("<main>\n<p class=\"crumb\">{links}</p>"), 1).into_bytes()
+}
+
+/// Builds the page of the run list that `query` selects, and formats it with `render`.
+fn render_listing(
+    runs: &RunIndex,
+    query: &ListQuery,
+    render: impl FnOnce(&RunListing<'_>) -> String,
+) -> String {
+    let entries = runs.entries();
+    let chosen = query.select(&entries);
+    let page = chosen.iter().skip(query.page * ROWS_PER_PAGE).take(ROWS_PER_PAGE);
+    let rows = page.map(|entry| {
+        let card = &entry.card;
+        let is_unchecked = entry.job.is_none() && card.verdict.is_none();
+        let alike =
+            card.group.clone().map(|group| ListQuery { group, ..ListQuery::default() }.url());
+        RunListRow {
+            card,
+            started_at: entry.started_at.into(),
+            job: entry.job.map(|job| jobs::kind_label(job.kind)),
+            is_running: is_unchecked
+                && runs.find(&card.name).is_some_and(|run| is_in_progress(&run)),
+            same_failure_url: alike,
+        }
+    });
+    let url_with = |change: &dyn Fn(&mut ListQuery)| {
+        let mut other = ListQuery { page: 0, ..query.clone() };
+        change(&mut other);
+        other.url()
+    };
+    let views = std::iter::once(None).chain(VERDICTS.map(Some)).map(|verdict| {
+        let name = verdict.map_or("all", |verdict| verdict.label());
+        (name.to_owned(), url_with(&|other| other.verdict = verdict), query.verdict == verdict)
+    });
+    let has = |kind: &str| entries.iter().any(|entry| entry.kind() == kind);
+    let kinds = ["run"].into_iter().chain(JOB_KINDS.iter().map(|job| job.kind));
+    let kinds: Vec<_> = kinds.filter(|kind| has(kind)).collect();
+    let kinds = kinds.iter().filter(|_| kinds.len() > 1).map(|kind| {
+        let is_active = query.kind == *kind;
+        let other = if is_active { "" } else { kind };
+        (
+            format!("{}s", jobs::kind_label(kind)),
+            url_with(&|query| query.kind = other.to_owned()),
+            is_active,
+        )
+    });
+    let views = views.chain(kinds);
+    let has_more = chosen.len() > (query.page + 1) * ROWS_PER_PAGE;
+    let dir = runs.dir().display().to_string();
+    render(&RunListing {
+        dir: &dir,
+        rows: rows.collect(),
+        counts: (chosen.len(), entries.len()),
+        trends_url: has(JOB_KINDS[0].kind).then(|| format!("/{TRENDS_PATH}")),
+        search: &query.search,
+        views: views.collect(),
+        sort_links: SortColumn::ALL
+            .map(|(name, sort)| (name, url_with(&|other| other.sort = sort))),
+        next_url: has_more.then(|| url_with(&|other| other.page = query.page + 1)),
+    })
+}
+
+/// Responds with the live page of a run that has no report yet.
+fn live_response(run: &RunDirectory, name: &str) -> Option<Response<ResponseBody>> {
+    // The last line may be incomplete, which the history reader tolerates.
+    let bytes = std::fs::read(run.history()).ok()?;
+    let history = History::read(bytes.as_slice()).ok()?;
+    Some(ok_response(HTML, render_live_page(name, &history).into_bytes()))
+}
+
+fn archive_response(run: RunDirectory) -> Response<ResponseBody> {
+    let (sender, body) = Channel::new(4);
+    let name = run.name();
+    let mut response = Response::new(body.boxed_unsync());
+    let kind = HeaderValue::from_static("application/gzip");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    tokio::task::spawn_blocking(move || download::stream_archive(run.root(), &name, sender));
+    response
+}
+
+fn error_response(status: StatusCode, message: &str) -> Response<ResponseBody> {
+    let mut response = ok_response(TEXT, format!("{message}\n").into_bytes());
+    *response.status_mut() = status;
+    response
+}
+
+fn ok_response(content_type: &'static str, bytes: Vec<u8>) -> Response<ResponseBody> {
+    let body = Full::new(Bytes::from(bytes)).map_err(|never| match never {}).boxed_unsync();
+    let mut response = Response::new(body);
+    for (name, value) in [
+        (header::CONTENT_TYPE, content_type),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::CONTENT_SECURITY_POLICY, "frame-ancestors 'none'; base-uri 'none'"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}

@@ -1,0 +1,97 @@
+//! Computes latency percentiles per operation kind and phase, using HDR histograms.
+
+use std::collections::BTreeMap;
+
+use hdrhistogram::Histogram;
+use serde::Serialize;
+use squall_checker::history::History;
+use squall_checker::history::operation::{Operation, Outcome};
+
+use super::OutcomeCounts;
+
+/// Maximum number of (kind, phase) pairs with their own histogram. A real run has about ten, but a
+/// history file can contain many names, and a histogram of extreme latencies takes 350 kB.
+const ROWS_MAX: usize = 200;
+
+/// Kind name of the row that collects all pairs beyond [`ROWS_MAX`].
+const OTHER: &str = "other";
+
+/// Statistics for the operations of one kind invoked in one phase. Latencies cover only successful
+/// operations and are accurate to 0.1 %.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct LatencyRow {
+    /// The operation kind, such as `read`.
+    pub f: String,
+    /// The phase; `all` in a history without phases.
+    pub phase: String,
+    /// Number of operations with each outcome.
+    pub outcomes: OutcomeCounts,
+    /// Median latency.
+    pub p50_us: u64,
+    /// 95th percentile of the latency.
+    pub p95_us: u64,
+    /// 99th percentile of the latency.
+    pub p99_us: u64,
+    /// 99.9th percentile of the latency.
+    pub p999_us: u64,
+    /// Maximum latency.
+    pub max_us: u64,
+}
+
+/// Returns one row per kind and phase that has operations, sorted by kind, then by phase start.
+///
+/// `phases` holds the start time and name of each phase, in chronological order.
+pub(super) fn latency_rows(history: &History, phases: &[(u64, String)]) -> Vec<LatencyRow> {
+    let mut cells: BTreeMap<(&str, usize), LatencyAccumulator> = BTreeMap::new();
+    for operation in &history.operations {
+        // Phase 0 is the time before the first phase.
+        let phase = phases.partition_point(|(began_ns, _)| *began_ns <= operation.invoked_ns);
+        let key = (history.function(operation), phase);
+        let key = if cells.len() < ROWS_MAX || cells.contains_key(&key) { key } else { (OTHER, 0) };
+        cells.entry(key).or_default().add(operation);
+    }
+    let name = |phase: usize| match phase.checked_sub(1) {
+        Some(key) => phases[key].1.clone(),
+        None if phases.is_empty() => "all".into(),
+        None => "before".into(),
+    };
+    cells.into_iter().map(|((f, phase), cell)| cell.into_row(f.to_owned(), name(phase))).collect()
+}
+
+#[derive(Default)]
+struct LatencyAccumulator {
+    outcomes: OutcomeCounts,
+    /// Allocated on the first success, so that a kind that never succeeds costs no memory.
+    latency_us: Option<Histogram<u64>>,
+}
+
+impl LatencyAccumulator {
+    fn add(&mut self, operation: &Operation) {
+        self.outcomes.add(operation.outcome);
+        if let (Outcome::Ok, Some(returned_ns)) = (operation.outcome, operation.returned_ns()) {
+            let histogram = self.latency_us.get_or_insert_with(|| {
+                Histogram::new(3).expect("three digits are within the allowed five")
+            });
+            let latency_us = returned_ns.saturating_sub(operation.invoked_ns) / 1_000;
+            histogram
+                .record(latency_us)
+                .expect("a histogram without a bound grows to hold any time");
+        }
+    }
+
+    fn into_row(self, f: String, phase: String) -> LatencyRow {
+        let at = |quantile: f64| {
+            self.latency_us.as_ref().map_or(0, |histogram| histogram.value_at_quantile(quantile))
+        };
+        LatencyRow {
+            f,
+            phase,
+            outcomes: self.outcomes,
+            p50_us: at(0.5),
+            p95_us: at(0.95),
+            p99_us: at(0.99),
+            p999_us: at(0.999),
+            max_us: at(1.0),
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Indexes operations to answer two availability queries: the time to the first success after a
+//! given time, and the success ratio within an interval.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use squall_checker::history::operation::{Operation, Outcome};
+use squall_checker::sorting::LightSort as _;
+
+/// Prefix sums and suffix minima over operations, for success queries by binary search.
+#[derive(Debug, Default)]
+struct SuccessSeries {
+    /// Invocation times, in ascending order.
+    invoked_ns: Vec<u64>,
+    /// Number of successes before each index; has one more entry than `invoked_ns`.
+    ok_before: Vec<u64>,
+    /// Earliest completion time of a successful operation at or after each index.
+    first_return_from: Vec<u64>,
+}
+
+impl SuccessSeries {
+    /// `operations` must be sorted by invocation time.
+    fn from_operations<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> SuccessSeries {
+        let mut series = SuccessSeries { ok_before: vec![0], ..SuccessSeries::default() };
+        let mut ok = 0;
+        for operation in operations {
+            let returned_ns = operation.returned_ns().filter(|_| operation.outcome == Outcome::Ok);
+            ok += u64::from(returned_ns.is_some());
+            series.invoked_ns.push(operation.invoked_ns);
+            series.ok_before.push(ok);
+            series.first_return_from.push(returned_ns.unwrap_or(u64::MAX));
+        }
+        let mut earliest = u64::MAX;
+        for returned_ns in series.first_return_from.iter_mut().rev() {
+            earliest = earliest.min(*returned_ns);
+            *returned_ns = earliest;
+        }
+        series
+    }
+
+    fn first_index_from(&self, time_ns: u64) -> usize {
+        self.invoked_ns.partition_point(|invoked_ns| *invoked_ns < time_ns)
+    }
+
+    fn success_ratio(&self, from_ns: u64, to_ns: u64) -> SuccessRatio {
+        let from = self.first_index_from(from_ns);
+        let to = self.first_index_from(to_ns).max(from);
+        SuccessRatio {
+            ok: self.ok_before[to] - self.ok_before[from],
+            attempted: (to - from) as u64,
+        }
+    }
+
+    fn first_success(&self, time_ns: u64) -> FirstSuccess {
+        match self.first_return_from.get(self.first_index_from(time_ns)) {
+            None => FirstSuccess::NothingTried,
+            Some(&u64::MAX) => FirstSuccess::Never,
+            Some(returned_ns) => {
+                FirstSuccess::AfterMs(returned_ns.saturating_sub(time_ns).div_ceil(1_000_000))
+            }
+        }
+    }
+}
+
+/// The number of successful operations out of those attempted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+pub struct SuccessRatio {
+    /// Number of successful operations.
+    pub ok: u64,
+    /// Number of operations invoked.
+    pub attempted: u64,
+}
+
+/// Delay from a given time until an operation invoked after that time first succeeds. Variants are
+/// ordered from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FirstSuccess {
+    /// No operation was invoked.
+    NothingTried,
+    /// The delay in milliseconds, rounded up.
+    AfterMs(u64),
+    /// Operations were invoked, but none succeeded before the end of the history.
+    Never,
+}
+
+/// Index of a history's successful operations, both overall and per client.
+#[derive(Debug)]
+pub(super) struct SuccessIndex {
+    all: SuccessSeries,
+    by_client: BTreeMap<u64, SuccessSeries>,
+}
+
+impl SuccessIndex {
+    /// `client_of` maps a process to its client, or to `None` if its operations count only overall.
+    pub(super) fn new(
+        operations: &[Operation],
+        client_of: impl Fn(u64) -> Option<u64>,
+    ) -> SuccessIndex {
+        let mut by_invocation: Vec<&Operation> = operations.iter().collect();
+        by_invocation.light_sort_by_key(|operation| operation.invoked_ns);
+        let mut grouped: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
+        for operation in &by_invocation {
+            if let Some(client) = client_of(operation.process) {
+                grouped.entry(client).or_default().push(operation);
+            }
+        }
+        let by_client = grouped
+            .into_iter()
+            .map(|(client, operations)| (client, SuccessSeries::from_operations(operations)))
+            .collect();
+        SuccessIndex { all: SuccessSeries::from_operations(by_invocation), by_client }
+    }
+
+    /// Returns the success ratio of the operations invoked in `from_ns..to_ns`.
+    pub(super) fn success_ratio(&self, from_ns: u64, to_ns: u64) -> SuccessRatio {
+        self.all.success_ratio(from_ns, to_ns)
+    }
+
+    /// Returns the delay from `time_ns` to any client's first success.
+    pub(super) fn first_success(&self, time_ns: u64) -> FirstSuccess {
+        self.all.first_success(time_ns)
+    }
+
+    /// Returns the delay to the slowest client's first success, or [`FirstSuccess::NothingTried`]
+    /// if the history does not identify clients.
+    pub(super) fn slowest_first_success(&self, time_ns: u64) -> FirstSuccess {
+        self.by_client
+            .values()
+            .map(|series| series.first_success(time_ns))
+            .max()
+            .unwrap_or(FirstSuccess::NothingTried)
+    }
+}

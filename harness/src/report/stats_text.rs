@@ -1,0 +1,360 @@
+//! Formats the statistics of a run as a compact block of text.
+
+use serde_json::Value;
+use squall_checker::sorting::LightSort as _;
+
+use super::evidence::ReportEvidence;
+use super::formatting::{
+    escape_text, format_count, ms_as_seconds, percent, plural, truncate_chars, us_as_millis,
+};
+use super::stats::{FaultImpact, FaultStats, FirstSuccess, LatencyRow, RunStats};
+use super::table::TextTable;
+use super::{ReportLimits, crash_points};
+
+/// Maximum length of an operation kind, phase or error name, which may come from another tool.
+const NAME_CHARS_MAX: usize = 20;
+
+/// Formats the statistics, returning one string per output line.
+pub(super) fn stats_lines(
+    stats: &RunStats,
+    evidence: &ReportEvidence,
+    limits: &ReportLimits,
+) -> Vec<String> {
+    let mut lines = latency_lines(&stats.latency);
+    lines.extend(fault_lines(&stats.faults, limits));
+    lines.extend(evidence.outages.report_lines());
+    lines.extend(crash_points::table_lines(&stats.faults));
+    let facts = [error_line(stats), counter_line(stats), network_line(stats)];
+    lines.extend(facts.into_iter().flatten().map(|line| truncate_chars(&line, limits.line_chars)));
+    lines
+}
+
+fn display_name(text: &str) -> String {
+    truncate_chars(&escape_text(text), NAME_CHARS_MAX)
+}
+
+fn latency_lines(rows: &[LatencyRow]) -> Vec<String> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let mut table = TextTable::new(
+        2,
+        ["latency, ms", "phase", "p50", "p95", "p99", "p99.9", "ok", "failed", "unknown"],
+    );
+    for row in rows {
+        let all = row.outcomes.total();
+        let quantiles = [row.p50_us, row.p95_us, row.p99_us, row.p999_us];
+        // A kind that never succeeded has no latency; 0.00 would look like a very good one.
+        let quantiles = quantiles
+            .map(|time_us| if row.outcomes.ok == 0 { "-".into() } else { us_as_millis(time_us) });
+        let outcomes = [
+            format_count(row.outcomes.ok),
+            percent(row.outcomes.failed, all),
+            percent(row.outcomes.unknown, all),
+        ];
+        table.add_row(
+            [display_name(&row.f), display_name(&row.phase)]
+                .into_iter()
+                .chain(quantiles)
+                .chain(outcomes),
+        );
+    }
+    table.to_lines()
+}
+
+fn fault_lines(faults: &[FaultStats], limits: &ReportLimits) -> Vec<String> {
+    let applied: Vec<_> =
+        faults.iter().filter(|fault| fault.skipped.is_none() && fault.felt.is_some()).collect();
+    let mut lines = Vec::new();
+    if !applied.is_empty() {
+        let headings =
+            ["fault", "on", "start, s", "length, s", "served", "first ok, ms", "after heal"];
+        let mut table = TextTable::new(2, headings);
+        for fault in applied.iter().take(limits.faults) {
+            let names = [
+                format!("{} {}", fault.id, display_name(&fault.kind)),
+                short_target(fault, limits),
+            ];
+            table.add_row(names.into_iter().chain(fault.felt.iter().flat_map(impact_cells)));
+        }
+        lines = table.to_lines();
+        lines.extend(omitted_faults_line(applied.len(), limits));
+        lines.push(
+            "  first ok, after heal: ms from the fault's start, and from its heal, to the next \
+             success (fastest / slowest client)"
+                .into(),
+        );
+    }
+    // Remarks go below the table, which they would make too wide.
+    let remarks: Vec<String> = faults.iter().filter_map(remark_line).collect();
+    lines.extend(
+        remarks.iter().take(limits.faults).map(|line| truncate_chars(line, limits.line_chars)),
+    );
+    lines.extend(omitted_faults_line(remarks.len(), limits));
+    lines
+}
+
+fn omitted_faults_line(n_faults: usize, limits: &ReportLimits) -> Option<String> {
+    let more = n_faults.checked_sub(limits.faults).filter(|more| *more > 0)?;
+    Some(format!("… and {}", plural(more as u64, "more fault")))
+}
+
+fn impact_cells(impact: &FaultImpact) -> [String; 5] {
+    let format_pair = |all: FirstSuccess, slowest: FirstSuccess| match (all, slowest) {
+        (FirstSuccess::NothingTried, _) => "-".to_owned(),
+        (FirstSuccess::Never, _) => "never".to_owned(),
+        (all, slowest) => {
+            format!("{} / {}", format_first_success(all), format_first_success(slowest))
+        }
+    };
+    [
+        ms_as_seconds(impact.applied_ns / 1_000_000),
+        ms_as_seconds(impact.lasted_ms),
+        percent(impact.availability.ok, impact.availability.attempted),
+        format_pair(impact.first_success, impact.first_success_worst_client),
+        format_pair(impact.first_success_healed, impact.first_success_healed_worst_client),
+    ]
+}
+
+fn format_first_success(first: FirstSuccess) -> String {
+    match first {
+        FirstSuccess::NothingTried => "-".into(),
+        FirstSuccess::AfterMs(time_ms) => format_count(time_ms),
+        FirstSuccess::Never => "never".into(),
+    }
+}
+
+/// Describes a fault's resolved target, shortened to fit `limits`.
+fn short_target(fault: &FaultStats, limits: &ReportLimits) -> String {
+    let text = describe_fault_target(&fault.kind, fault.asked.as_ref(), fault.resolved.as_ref());
+    truncate_chars(&escape_text(&text), limits.fault_chars)
+}
+
+/// Describes a fault's target followed by any remark, or only the reason if it was skipped.
+pub(super) fn target_with_remark(fault: &FaultStats, limits: &ReportLimits) -> String {
+    match (&fault.skipped, fault_remark(fault)) {
+        (None, Some(remark)) => format!("{}, {remark}", short_target(fault, limits)),
+        (None, None) => short_target(fault, limits),
+        (Some(_), remark) => {
+            truncate_chars(&escape_text(&remark.unwrap_or_default()), limits.fault_chars)
+        }
+    }
+}
+
+/// Formats a fault's remark, if any, as a line to print below the table.
+fn remark_line(fault: &FaultStats) -> Option<String> {
+    let remark = fault_remark(fault)?;
+    Some(escape_text(&format!("fault {} ({}): {remark}", fault.id, display_name(&fault.kind))))
+}
+
+/// Returns a remark if the fault was skipped, ineffective, unhealed or verified only indirectly.
+fn fault_remark(fault: &FaultStats) -> Option<String> {
+    Some(match (&fault.skipped, fault.bit, fault.healed) {
+        (Some(reason), ..) => format!("skipped: {reason}"),
+        (None, false, _) => "no effect".to_owned(),
+        (None, true, false) => "not healed".to_owned(),
+        (None, true, true) if fault.by_proxy => "verified indirectly".to_owned(),
+        (None, true, true) => return None,
+    })
+}
+
+/// Describes what a fault targeted, using the first of these forms that applies:
+///
+/// - the nodes that joined (`n4 n5`, `n1 by n4`);
+/// - the requested shape, links or failure domain, and the chosen nodes (`isolate-one n3`,
+///   `around n2`, `rack2`, `n1, n3`);
+/// - the number of links, the nodes that went down, or the removed members (`without n2, n3`);
+/// - the whole resolved value.
+pub(super) fn describe_fault_target(
+    kind: &str,
+    request: Option<&Value>,
+    resolved: Option<&Value>,
+) -> String {
+    let fault = request.and_then(|request| request.get(kind));
+    if let Some(spine) = fault.and_then(|fault| fault.get("spine")?.as_u64()) {
+        return format!("spine {spine}");
+    }
+    let shape =
+        fault.and_then(|fault| ["shape", "on", "domain"].iter().find_map(|name| fault.get(name)));
+    let n_links =
+        fault.and_then(|fault| Some(format!("{} links", fault.get("links")?.as_object()?.len())));
+    // A shape with parameters is an object whose only key is the shape's name.
+    let shape = shape.and_then(|shape| {
+        shape.as_str().or_else(|| shape.as_object()?.keys().next().map(String::as_str))
+    });
+    let resolved = resolved.map(|receipt| receipt.get("resolved").unwrap_or(receipt));
+    let targets = resolved.and_then(target_nodes);
+    let node = targets.as_deref();
+    let joined =
+        resolved.and_then(|resolved| resolved.get("state")?.get("joined")).map(flatten_json);
+    if let Some(joined) = joined {
+        return node.map_or_else(|| joined.clone(), |node| format!("{node} by {joined}"));
+    }
+    // A user-defined fault without target nodes applies to the whole cluster.
+    if node.is_none() && resolved.is_some_and(|all| all["state"].get("commands").is_some()) {
+        return "all".into();
+    }
+    match (shape, node) {
+        (Some(shape), Some(node)) => format!("{shape} {node}"),
+        (Some(one), None) | (None, Some(one)) => one.to_owned(),
+        (None, None) => {
+            let several = n_links.or_else(|| resolved.and_then(|resolved| names(resolved, "down")));
+            let several =
+                several.or_else(|| Some(format!("without {}", names(resolved?, "removed")?)));
+            several.or_else(|| resolved.map(flatten_json)).unwrap_or_else(|| "?".into())
+        }
+    }
+}
+
+/// Lists the chosen nodes, such as `n1, n3`. Older histories have a single `node` field instead.
+fn target_nodes(resolved: &Value) -> Option<String> {
+    let chosen = resolved.get("nodes").or_else(|| resolved.get("node"))?;
+    let nodes: Vec<&str> = match chosen {
+        Value::Array(nodes) => nodes.iter().filter_map(Value::as_str).collect(),
+        node => node.as_str().into_iter().collect(),
+    };
+    (!nodes.is_empty()).then(|| nodes.join(", "))
+}
+
+/// Lists the nodes in the array `field` of a resolved fault's state, such as `n1, n3`.
+fn names(resolved: &Value, field: &str) -> Option<String> {
+    let named = resolved.get("state")?.get(field)?.as_array()?;
+    let nodes: Vec<&str> = named.iter().filter_map(Value::as_str).collect();
+    (!nodes.is_empty()).then(|| nodes.join(", "))
+}
+
+/// Formats JSON without punctuation: `{"node":"n3","pairs":[["n1","n2"]]}` becomes
+/// `node n3 pairs n1 n2`.
+fn flatten_json(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::Bool(truth) => truth.to_string(),
+        Value::Number(number) => number.to_string(),
+        Value::String(text) => text.clone(),
+        Value::Array(values) => values.iter().map(flatten_json).collect::<Vec<_>>().join(" "),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, value)| format!("{name} {}", flatten_json(value)))
+            .collect::<Vec<_>>()
+            .join(" "),
+    }
+}
+
+fn error_line(stats: &RunStats) -> Option<String> {
+    const ERRORS_MAX: usize = 6;
+    let shown_errors: Vec<String> = stats
+        .errors
+        .iter()
+        .take(ERRORS_MAX)
+        .map(|(kind, n)| format!("{} {}", display_name(kind), format_count(*n)))
+        .collect();
+    let more = if stats.errors.len() > ERRORS_MAX { ", …" } else { "" };
+    (!shown_errors.is_empty()).then(|| format!("errors: {}{more}", shown_errors.join(", ")))
+}
+
+fn counter_line(stats: &RunStats) -> Option<String> {
+    let mut facts: Vec<String> = stats
+        .clients
+        .iter()
+        .map(|(counter, value)| format!("{} {}", display_name(counter), format_count(*value)))
+        .collect();
+    if let Some((node, depth)) = stats.worst_node("queue_depth_max") {
+        facts.push(format!(
+            "longest request queue {} ({})",
+            format_count(depth),
+            display_name(node)
+        ));
+    }
+    if let Some((node, time_us)) = stats.worst_node("slowest_fsync_us") {
+        facts.push(format!("slowest fsync {} ms ({})", us_as_millis(time_us), display_name(node)));
+    }
+    if stats.worst_stall_ms > 0 {
+        facts.push(format!("longest harness stall {} ms", format_count(stats.worst_stall_ms)));
+    }
+    (!facts.is_empty()).then(|| facts.join(", "))
+}
+
+/// Formats the TCP retransmits and packet drops of every node, highest first.
+fn network_line(stats: &RunStats) -> Option<String> {
+    let per_node = |counter: &str| {
+        let mut values: Vec<(&String, u64)> = stats
+            .nodes
+            .iter()
+            .filter_map(|(node, counters)| Some((node, *counters.get(counter)?)))
+            .collect();
+        // The sort is stable, so nodes with equal counts stay in name order.
+        values.light_sort_by_key(|(_, value)| std::cmp::Reverse(*value));
+        let values: Vec<String> = values
+            .into_iter()
+            .map(|(node, value)| format!("{} {}", display_name(node), format_count(value)))
+            .collect();
+        (!values.is_empty()).then(|| values.join(", "))
+    };
+    let retransmits = per_node("retransmits").map(|values| format!("tcp retransmits: {values}"));
+    let drops = per_node("drops").map(|values| format!("drops: {values}"));
+    let facts: Vec<String> = retransmits.into_iter().chain(drops).collect();
+    (!facts.is_empty()).then(|| facts.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::describe_fault_target;
+
+    #[test]
+    fn a_multi_node_fault_is_described_by_its_nodes_not_its_back_end() {
+        let receipt = json!({"back_end": "fuse", "resolved": {"state": {"down": ["n1", "n3"], "disks": {"n1": {"power": "clean"}}}}});
+        assert_eq!(
+            describe_fault_target(
+                "power",
+                Some(&json!({"power": {"hits": "all"}})),
+                Some(&receipt)
+            ),
+            "n1, n3"
+        );
+        let shrunk =
+            json!({"back_end": "system", "resolved": {"state": {"removed": ["n2", "n3"]}}});
+        assert_eq!(
+            describe_fault_target("shrink", Some(&json!({"shrink": {"to": 1}})), Some(&shrunk)),
+            "without n2, n3"
+        );
+        assert_eq!(describe_fault_target("kill", None, None), "?");
+    }
+
+    #[test]
+    fn the_target_of_a_membership_fault_is_the_nodes_that_joined() {
+        let receipt = |resolved: serde_json::Value| json!({ "resolved": resolved });
+        let grown = receipt(json!({"state": {"joined": ["n4", "n5"]}}));
+        assert_eq!(
+            describe_fault_target("grow", Some(&json!({"grow": {"by": 2}})), Some(&grown)),
+            "n4 n5"
+        );
+        let replaced = receipt(
+            json!({"node": "n1", "state": {"down": ["n1"], "joined": ["n4"], "removed": ["n1"]}}),
+        );
+        assert_eq!(describe_fault_target("replace", None, Some(&replaced)), "n1 by n4");
+        let whole = receipt(json!({"state": {"commands": [["vacuum", ""]]}}));
+        assert_eq!(describe_fault_target("vacuum", None, Some(&whole)), "all");
+        let killed = receipt(json!({"node": "n1", "state": {"down": ["n1"]}}));
+        assert_eq!(describe_fault_target("kill", None, Some(&killed)), "n1");
+    }
+
+    #[test]
+    fn all_nodes_that_were_chosen_are_named() {
+        let paused = json!({"resolved": {"nodes": ["n4", "n1", "n2"], "state": {"paused": ["n1", "n2", "n4"]}}});
+        assert_eq!(
+            describe_fault_target(
+                "pause",
+                Some(&json!({"pause": {"target": "majority"}})),
+                Some(&paused)
+            ),
+            "n4, n1, n2"
+        );
+        let alone = json!({"partition": {"shape": {"isolate-one": {"target": "minority"}}}});
+        assert_eq!(
+            describe_fault_target("partition", Some(&alone), Some(&paused)),
+            "isolate-one n4, n1, n2"
+        );
+    }
+}

@@ -1,0 +1,102 @@
+//! Writes a report's opening sentence in plain language, for database operators who do not know the
+//! names of the rules.
+
+use squall_checker::check::timeline::Timeline;
+use squall_checker::history::History;
+use squall_checker::history::operation::{OpFunction, Operation, Outcome};
+use squall_checker::linearizability::LinearizabilityWitness;
+use squall_checker::verdict::Verdict;
+
+use crate::report::Report;
+use crate::report::formatting::plural;
+use crate::report::page::to_sentence;
+use crate::report::witness::ResolvedConflict;
+use crate::report::witness::short_text::{self as names, abbreviate, format_duration};
+
+/// Describes the anomaly that a client observed.
+pub(super) fn describe_witness(
+    history: &History,
+    witness: &LinearizabilityWitness,
+    conflict: Option<ResolvedConflict<'_>>,
+) -> String {
+    let checker_sentence = || to_sentence(&names::processes_to_clients(history, &witness.sentence));
+    // Only registers get a custom sentence; for other objects the checker's is already plain.
+    match conflict.filter(|_| witness.heart.is_none()) {
+        Some(conflict) => {
+            describe_register_anomaly(history, &conflict).unwrap_or_else(checker_sentence)
+        }
+        None => checker_sentence(),
+    }
+}
+
+fn describe_register_anomaly(history: &History, conflict: &ResolvedConflict<'_>) -> Option<String> {
+    let ResolvedConflict { impossible: read, against, .. } = *conflict;
+    let reader = client_label(history, read);
+    let seen = abbreviate(&history.display_value(read.observed()?));
+    let Some(newer) = against else {
+        let writes = history.operations.iter().filter(|operation| {
+            operation.key == read.key
+                && operation.f == OpFunction::Write
+                && history.value(operation.argument)
+                    == history.value(read.observed().unwrap_or(operation.argument))
+        });
+        let mut outcomes = writes.map(|write| write.outcome);
+        return match (outcomes.next(), outcomes.next()) {
+            (None, _) if seen != "null" => {
+                Some(format!("{reader} read {seen}, which no client ever wrote."))
+            }
+            (Some(Outcome::Fail), None) => {
+                Some(format!("{reader} read {seen}, although the write of {seen} had failed."))
+            }
+            _ => None,
+        };
+    };
+    let later = format_duration(read.invoked_ns.saturating_sub(newer.returned_ns()?));
+    let is_own = client_label(history, newer) == reader;
+    let what =
+        if seen == "null" { "nothing".to_owned() } else { format!("the stale value {seen}") };
+    if newer.f == OpFunction::Read {
+        let newest = abbreviate(&history.display_value(newer.observed()?));
+        return Some(if is_own {
+            format!("{reader} read {newest}, and {later} later it read {what}.")
+        } else {
+            let other = client_label(history, newer).to_lowercase();
+            format!("{reader} read {what}, {later} after {other} had read {newest}.")
+        });
+    }
+    let written = abbreviate(&history.display_value(newer.argument));
+    Some(if is_own {
+        format!("{reader} did not see its own write of {written}: {later} later it read {what}.")
+    } else {
+        format!("{reader} read {what}, {later} after the write of {written} was acknowledged.")
+    })
+}
+
+/// Returns a label such as `Client 3`. It names the client rather than the process, which changes
+/// after each unknown outcome.
+fn client_label(history: &History, operation: &Operation) -> String {
+    format!("Client {}", names::client_name(history, operation.process))
+}
+
+/// Explains the report's verdict in plain language.
+pub(super) fn describe_verdict(report: &Report, timeline: &Timeline) -> String {
+    let result = &report.judgement;
+    let Some(finding) = result.decisive_finding() else { return "Nothing was checked.".to_owned() };
+    let message = to_sentence(&finding.message.replace('`', ""));
+    if result.verdict != Verdict::Valid {
+        return message;
+    }
+    let operations = plural(report.numbers.outcomes.total(), "operation");
+    let faults = match timeline.injected().count() as u64 {
+        0 => "no faults".to_owned(),
+        count => plural(count, "fault"),
+    };
+    if result.examination.model.is_register() {
+        format!(
+            "The history is linearizable: every operation appears to take effect at one instant \
+             between its invocation and its response. The run had {operations} and {faults}."
+        )
+    } else {
+        format!("{} The run had {operations} and {faults}.", message)
+    }
+}

@@ -1,0 +1,87 @@
+//! Moves run directories and rewrites the paths in their reports, so that the suggested commands
+//! still work.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use super::RunDirectory;
+use crate::codec;
+
+impl RunDirectory {
+    /// Moves the directory to `to` and updates the paths in its reports.
+    ///
+    /// # Errors
+    /// If the rename fails.
+    pub(crate) fn move_to(&self, to: &Path) -> io::Result<RunDirectory> {
+        let old_path = self.display_path();
+        fs::rename(&self.root, to)?;
+        let moved = RunDirectory::from_path(to);
+        moved.rewrite_report_paths(&old_path);
+        Ok(moved)
+    }
+
+    /// Replaces `old_path` with the directory's current path in the run's reports.
+    pub(crate) fn rewrite_report_paths(&self, old_path: &Path) {
+        let (old_path, new_path) =
+            (old_path.display().to_string(), self.display_path().display().to_string());
+        let texts = [
+            self.report(),
+            self.report_page(),
+            self.report_data(),
+            self.verdict(),
+            self.witness_text(),
+            self.witness_page(),
+            self.spacetime_page(),
+        ];
+        for path in texts {
+            let Ok(text) = fs::read_to_string(&path) else { continue };
+            let mut renamed = text.replace(&old_path, &new_path);
+            for escape in [escape_html, escape_json] {
+                renamed = renamed.replace(&escape(&old_path), &escape(&new_path));
+            }
+            if renamed != text
+                && let Err(error) = super::store::write_atomically(&path, &renamed)
+            {
+                tracing::warn!(%error, "cannot update the paths in a report after moving its run directory");
+            }
+        }
+    }
+}
+
+fn escape_html(text: &str) -> String {
+    let escaped = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    escaped.replace('"', "&quot;")
+}
+
+fn escape_json(text: &str) -> String {
+    let quoted = codec::to_json(text);
+    quoted.trim_matches('"').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moving_a_run_updates_the_paths_in_its_reports() {
+        let out = tempfile::tempdir().unwrap();
+        for name in ["plain", "R&D \"2\""] {
+            let run = RunDirectory::create(&out.path().join(name), "raft", 7).unwrap();
+            let here = run.display_path().display().to_string();
+            fs::write(run.report(), format!("`squall replay '{here}'`")).unwrap();
+            fs::write(run.report_page(), format!("<code>{}</code>", escape_html(&here))).unwrap();
+            fs::write(run.report_data(), format!("{{\"at\":\"{}\"}}", escape_json(&here))).unwrap();
+            let to = out.path().join(format!("{name} kept"));
+            let moved = run.move_to(&to).unwrap();
+            let there = to.display().to_string();
+            let read = |path| fs::read_to_string(path).unwrap();
+            assert_eq!(read(moved.report()), format!("`squall replay '{there}'`"));
+            assert_eq!(read(moved.report_page()), format!("<code>{}</code>", escape_html(&there)));
+            assert_eq!(
+                read(moved.report_data()),
+                format!("{{\"at\":\"{}\"}}", escape_json(&there))
+            );
+        }
+    }
+}

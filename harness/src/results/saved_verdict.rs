@@ -1,0 +1,119 @@
+//! Reads back the verdict and findings that a finished run saved in its directory.
+
+use std::fs;
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::Value;
+use squall_checker::verdict::Verdict;
+
+use crate::codec;
+use crate::results::{self, LATEST, RunDirectory};
+
+/// The fields of `verdict.json` that other commands base decisions on.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub(crate) struct SavedVerdict {
+    pub(crate) verdict: Verdict,
+    pub(crate) findings: Vec<SavedFinding>,
+    /// Start and end of the violation that decided the verdict, if known.
+    #[serde(default)]
+    pub(crate) broke_ns: Option<(u64, u64)>,
+}
+
+/// A checker finding, as read from `verdict.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub(crate) struct SavedFinding {
+    pub(crate) rule: String,
+    pub(crate) verdict: Verdict,
+    #[serde(default)]
+    pub(crate) class: Option<String>,
+    #[serde(default)]
+    pub(crate) message: String,
+    #[serde(default)]
+    pub(crate) evidence: Vec<String>,
+    /// The trace events around the violation, if the nodes wrote traces.
+    #[serde(default)]
+    pub(crate) neighbourhood: Option<SavedNeighbourhood>,
+}
+
+/// The trace events around a saved finding, reduced to what dates the violation.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub(crate) struct SavedNeighbourhood {
+    pub(crate) events: Vec<SavedTraceEvent>,
+}
+
+/// A trace event near a violation, as read from `verdict.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub(crate) struct SavedTraceEvent {
+    pub(crate) time_ns: i64,
+    /// Whether the event violates the rule.
+    pub(crate) breaks: bool,
+}
+
+impl SavedVerdict {
+    /// Reads the verdict of the latest run in `out_dir`, or returns `None` if it has none.
+    pub(crate) fn from_latest_run(out_dir: &Path) -> Option<SavedVerdict> {
+        SavedVerdict::from_run_dir(results::open(Path::new(LATEST), out_dir).ok()?.run_dir()?)
+    }
+
+    /// Reads a run's `verdict.json`, or returns `None` if it is missing or invalid.
+    pub(crate) fn from_run_dir(run_dir: &RunDirectory) -> Option<SavedVerdict> {
+        codec::from_json(&fs::read_to_string(run_dir.verdict()).ok()?).ok()
+    }
+
+    pub(crate) fn violations(&self) -> impl Iterator<Item = &SavedFinding> {
+        self.findings.iter().filter(|finding| finding.verdict == Verdict::Invalid)
+    }
+
+    /// Returns the last log line of a node that never became ready at startup, if there is one.
+    pub(crate) fn startup_failure(&self) -> Option<&str> {
+        self.findings.iter().find_map(SavedFinding::startup_failure)
+    }
+
+    /// Returns the likely root cause: a crash, else the earliest trace violation, else the first
+    /// violation.
+    pub(crate) fn root_cause(&self) -> Option<&SavedFinding> {
+        let crash = self.violations().find(|finding| finding.rule == "crash");
+        let trace_violations = || self.violations().filter(|finding| finding.is_from_traces());
+        crash
+            .or_else(|| trace_violations().min_by_key(|finding| finding.first_violation_ns()))
+            .or_else(|| self.violations().next())
+    }
+}
+
+impl SavedFinding {
+    /// Returns whether the finding comes from node traces, which third-party stores do not write.
+    pub(crate) fn is_from_traces(&self) -> bool {
+        self.rule.starts_with("trace")
+    }
+
+    /// Returns the node's last log line if this finding is a failed startup, before any fault.
+    pub(crate) fn startup_failure(&self) -> Option<&str> {
+        let is_startup = self.rule == "readiness" && self.verdict == Verdict::HarnessError;
+        let line = self.evidence.last().filter(|_| is_startup)?;
+        // Strip the node name prefix.
+        Some(line.split_once(": ").map_or(line.as_str(), |(_, message)| message))
+    }
+
+    /// Returns the time of the first violating trace event.
+    fn first_violation_ns(&self) -> Option<i64> {
+        let events = self.neighbourhood.iter().flat_map(|around| &around.events);
+        events.filter(|event| event.breaks).map(|event| event.time_ns).min()
+    }
+}
+
+/// Reads the one-sentence summary of a run's witness, if it has one.
+pub(crate) fn read_witness_sentence(run_dir: &RunDirectory) -> Option<String> {
+    let verdict: Value = codec::from_json(&fs::read_to_string(run_dir.verdict()).ok()?).ok()?;
+    verdict["witness"]["sentence"].as_str().map(str::to_owned)
+}
+
+/// Name of the file, beside a run directory, that captures the run's output.
+pub(crate) const OUTPUT_FILE: &str = "says.txt";
+
+/// Returns the last `error:` line in [`OUTPUT_FILE`], which explains why a run has no verdict.
+pub(crate) fn read_last_error(out_dir: &Path) -> String {
+    let output = fs::read_to_string(out_dir.join(OUTPUT_FILE)).unwrap_or_default();
+    let error = output.lines().rev().find(|line| line.starts_with("error:"));
+    error.unwrap_or_default().to_owned()
+}

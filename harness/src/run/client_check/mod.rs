@@ -1,0 +1,72 @@
+//! The client self-test of `squall doctor FILE`. It checks that a cluster file's client reports
+//! outcomes truthfully, which every verdict depends on.
+//!
+//! A step reports an error only if an effect proves it: a write reported as failed is in the store,
+//! or a request was resent after its response was lost. Anything else is only a note, because
+//! correct clients follow redirects and some stores persist nothing.
+
+mod relay;
+mod restarts;
+mod steps;
+mod times;
+mod write_errors;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::steps::run_self_test;
+
+/// One step of the client self-test and its outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelfTestStep {
+    /// The property that the step tests.
+    pub(crate) tried: String,
+    pub(crate) result: SelfTestOutcome,
+}
+
+/// The outcome of one step of the client self-test.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum SelfTestOutcome {
+    /// The property holds.
+    Fine,
+    /// The property is provably violated. The message says what happened and how to fix it.
+    Wrong(String),
+    /// A remark on behaviour that may be intentional.
+    Note(String),
+    /// The step could not be carried out, for the given reason.
+    NotExamined(String),
+    /// The behaviour was not observed, for the given reason. A correct store may never show it.
+    NotObserved(String),
+}
+
+impl SelfTestStep {
+    /// Returns whether the step could not be carried out.
+    pub(crate) fn is_untested(&self) -> bool {
+        matches!(self.result, SelfTestOutcome::NotExamined(_))
+    }
+
+    /// Returns whether the behaviour was not observed, which may be correct for this store.
+    pub(crate) fn is_unobserved(&self) -> bool {
+        matches!(self.result, SelfTestOutcome::NotObserved(_))
+    }
+
+    pub(crate) fn is_wrong(&self) -> bool {
+        matches!(self.result, SelfTestOutcome::Wrong(_))
+    }
+}
+
+impl fmt::Display for SelfTestStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (label, message) = match &self.result {
+            SelfTestOutcome::Fine => ("ok", None),
+            SelfTestOutcome::Wrong(message) => ("WRONG", Some(message)),
+            SelfTestOutcome::Note(message) => ("note", Some(message)),
+            SelfTestOutcome::NotExamined(message) => ("not tested", Some(message)),
+            SelfTestOutcome::NotObserved(message) => ("not observed", Some(message)),
+        };
+        write!(f, "{label:<13}{}", self.tried)?;
+        message.map_or(Ok(()), |message| write!(f, "\n             {message}"))
+    }
+}

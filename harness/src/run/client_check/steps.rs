@@ -1,0 +1,477 @@
+//! The steps of the client self-test, which runs against a healthy cluster started from the cluster
+//! file.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use squall_checker::sorting::LightSort as _;
+use squall_nemeses::Capability;
+use squall_nemeses::deadline::AdaptiveDeadline;
+use squall_workloads::{
+    ClientOperation, ClientOutcome, IdempotencyKey, ObservedValue, StoreClient, StoreRequest,
+};
+
+use super::relay::{RELAY_ADDRESS, ResponseAction, TcpRelay};
+use super::times::RecoveryTimes;
+use super::{SelfTestOutcome, SelfTestStep};
+use crate::plan::Plan;
+use crate::run::cluster::NodeCluster;
+use crate::systems::Member;
+use crate::systems::cluster_file::OPERATION_TIMED_OUT;
+
+/// The operation timeout that is passed to the client.
+const OP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time allowed for a client to become ready to send a request.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time allowed for a written value to become visible.
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Client overhead per operation above which short consistency violations can be hidden.
+const CLIENT_OVERHEAD_MAX: Duration = Duration::from_millis(10);
+
+/// Number of operations in each latency measurement.
+const N_TIMED_OPS: u64 = 15;
+
+/// Latencies typical of Nagle's algorithm waiting for Linux's 40 ms delayed ACK (`TCP_DELACK_MIN`,
+/// RFC 896 and RFC 1122).
+const DELAYED_ACK_RANGE: std::ops::RangeInclusive<Duration> =
+    Duration::from_millis(39)..=Duration::from_millis(48);
+
+/// Runs the client self-test against a running cluster. A restart and a failover may each take as
+/// long as the plan's recovery bound.
+pub(crate) async fn run_self_test(cluster: &Arc<NodeCluster>, plan: &Plan) -> Vec<SelfTestStep> {
+    let (port, declared) = (plan.system.port(), plan.system.settings().recovery_times());
+    let wait = Duration::from_millis(plan.timing.recovery_bound_ms);
+    let has_leaders = plan.system.capabilities().contains(&Capability::Leader);
+    let member = pick_serving_member(cluster).await;
+    let address = SocketAddr::from((member.address, port));
+    let relay = match TcpRelay::open(address).await {
+        Ok(relay) => relay,
+        Err(error) => {
+            return vec![new_step(
+                "a proxy can be placed between the client and a node",
+                SelfTestOutcome::NotExamined(error.to_string()),
+            )];
+        }
+    };
+    let via_relay = Member { id: RELAY_ADDRESS.to_string(), address: RELAY_ADDRESS };
+    let bench = SelfTestBench {
+        cluster,
+        member,
+        via_relay,
+        relay,
+        times: RecoveryTimes::default(),
+        recovery_timeout: wait,
+        has_leaders,
+    };
+    let mut steps = vec![
+        new_step("reads return the values that were written", bench.check_value_round_trip().await),
+        new_step(
+            "writes to a healthy store return no errors that leave the outcome unknown",
+            bench.check_write_errors().await,
+        ),
+    ];
+    let routing = bench.check_uses_given_node().await;
+    let can_intercept = routing == SelfTestOutcome::Fine;
+    steps.push(super::SelfTestStep {
+        tried: "the client sends a request first to the node that Squall specifies, rather than \
+             choosing a node itself"
+            .into(),
+        result: routing,
+    });
+    if can_intercept {
+        for (how, answer) in [
+            ("is lost", ResponseAction::Discard),
+            ("is lost and the connection closes", ResponseAction::Disconnect),
+        ] {
+            let tried = format!(
+                "if the response to a write {how}, the client reports `unknown` and does not retry"
+            );
+            steps.push(super::SelfTestStep {
+                tried,
+                result: bench.check_lost_response(answer).await,
+            });
+        }
+        let late = bench.check_late_response().await;
+        steps.push(super::SelfTestStep {
+            tried: "a late response is not mistaken for the response to the next request".into(),
+            result: late,
+        });
+        steps.push(super::SelfTestStep {
+            tried: "the client adds little latency of its own".into(),
+            result: bench.check_client_overhead().await,
+        });
+    }
+    steps.push(super::SelfTestStep {
+        tried: "requests are not slowed down by TCP delayed acknowledgements".into(),
+        result: bench.check_delayed_acks().await,
+    });
+    steps.push(super::SelfTestStep {
+        tried: "a value written through one node can be read from every node".into(),
+        result: bench.check_replication().await,
+    });
+    steps.push(super::SelfTestStep {
+        tried: "an acknowledged write survives killing and restarting all nodes".into(),
+        result: bench.check_durability().await,
+    });
+    let failover =
+        bench.check_failover(declared.is_some_and(|declared| declared.failover_ms > 0)).await;
+    let needs_takeover = failover.is_some();
+    if let Some(result) = failover {
+        steps.push(super::SelfTestStep {
+            tried: "another node becomes leader after the leader is killed".into(),
+            result,
+        });
+    }
+    steps.push(super::SelfTestStep {
+        tried: "faults last long enough for the store to restart and fail over".into(),
+        result: bench.times.compare_with_declared(declared, needs_takeover),
+    });
+    steps
+}
+
+fn new_step(tried: &str, result: SelfTestOutcome) -> SelfTestStep {
+    SelfTestStep { tried: tried.into(), result }
+}
+
+/// Returns the leader if it serves clients, and otherwise the first node that does.
+async fn pick_serving_member(cluster: &NodeCluster) -> Member {
+    let system = cluster.system();
+    let mut serving = cluster.members().iter().filter(|member| system.serves_clients(member));
+    for member in serving.clone() {
+        if matches!(system.is_leader(member).await, Ok(Some(true))) {
+            return member.clone();
+        }
+    }
+    serving.next().unwrap_or(&cluster.members()[0]).clone()
+}
+
+/// The cluster under the client self-test, with a relay in front of one node.
+pub(super) struct SelfTestBench<'a> {
+    pub(super) cluster: &'a Arc<NodeCluster>,
+    pub(super) member: Member,
+    /// The same node as `member`, but addressed through the relay.
+    via_relay: Member,
+    relay: TcpRelay,
+    pub(super) times: RecoveryTimes,
+    /// Time allowed for a restart or a failover.
+    pub(super) recovery_timeout: Duration,
+    /// Whether the cluster file sets `leader`.
+    pub(super) has_leaders: bool,
+}
+
+impl SelfTestBench<'_> {
+    /// Creates a fresh client, so that no step inherits connections or state from another.
+    pub(super) fn new_client(&self, member: &Member, name: &str) -> Box<dyn StoreClient> {
+        self.cluster.system().client(member, name)
+    }
+
+    pub(super) async fn execute(
+        &self,
+        client: &mut dyn StoreClient,
+        operation: &ClientOperation,
+    ) -> ClientOutcome {
+        let request = StoreRequest::from(operation);
+        match tokio::time::timeout(
+            PREPARE_TIMEOUT,
+            client.prepare(&request, IdempotencyKey(1), PREPARE_TIMEOUT),
+        )
+        .await
+        {
+            Ok(Ok(())) => client.perform(&request, OP_TIMEOUT).await.0,
+            Ok(Err(note)) => ClientOutcome::Failed(note),
+            Err(_) => ClientOutcome::Failed(squall_workloads::OperationError::new(
+                "client",
+                "the client did not become ready in time",
+            )),
+        }
+    }
+
+    /// Reads `key` directly from `member` until it has `value`. On timeout, returns the last
+    /// result.
+    async fn wait_for_value(
+        &self,
+        member: &Member,
+        key: &str,
+        value: i64,
+    ) -> std::result::Result<(), String> {
+        let mut client = self.new_client(member, "examiner");
+        let limit = AdaptiveDeadline::for_process_tree(SETTLE_TIMEOUT);
+        loop {
+            let last_result = match self.execute(&mut *client, &ClientOperation::read(key)).await {
+                ClientOutcome::Ok(ObservedValue::Number(seen)) if seen == value => return Ok(()),
+                ClientOutcome::Ok(seen) => format!("{seen:?}"),
+                ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) => note.to_string(),
+            };
+            if limit.is_over() {
+                return Err(last_result);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_value_round_trip(&self) -> SelfTestOutcome {
+        for (number, value) in [7, -1, (1 << 53) + 1].into_iter().enumerate() {
+            let key = format!("squall-value-{number}");
+            let mut client = self.new_client(&self.member, "values");
+            if let ClientOutcome::Failed(note) | ClientOutcome::Unknown(note) =
+                self.write_with_retries(&mut *client, &key, value).await
+            {
+                return SelfTestOutcome::NotExamined(format!(
+                    "a write to {} failed although the cluster is healthy: {note}; if only the \
+                     leader accepts writes, set `leader` in the cluster file",
+                    self.member.id
+                ));
+            }
+            if let Err(seen) = self.wait_for_value(&self.member, &key, value).await {
+                return SelfTestOutcome::Wrong(format!(
+                    "wrote {value}, but a read returned {seen}; the client and the store must \
+                     preserve 64-bit integers"
+                ));
+            }
+        }
+        SelfTestOutcome::Fine
+    }
+
+    /// Checks that the client sends its requests to the address that it is given, here the relay's.
+    async fn check_uses_given_node(&self) -> SelfTestOutcome {
+        let key = "squall-way";
+        self.relay.watch_for(key, ResponseAction::Forward);
+        let mut client = self.new_client(&self.via_relay, "way");
+        let outcome = self.write_with_retries(&mut *client, key, 1).await;
+        match (outcome, self.relay.n_requests()) {
+            (ClientOutcome::Ok(_), 1..) => SelfTestOutcome::Fine,
+            (ClientOutcome::Ok(_), 0) => SelfTestOutcome::NotExamined(
+                "the operation succeeded, but Squall did not see its key in the traffic to the \
+                 specified node; either the client picks other nodes on its own, or the traffic \
+                 is encrypted"
+                    .into(),
+            ),
+            (ClientOutcome::Failed(note) | ClientOutcome::Unknown(note), _) => {
+                SelfTestOutcome::NotExamined(format!(
+                    "no operation succeeded through Squall's proxy: {note}"
+                ))
+            }
+        }
+    }
+
+    /// Checks that a write whose response is lost is reported as unknown and is not resent.
+    async fn check_lost_response(&self, action: ResponseAction) -> SelfTestOutcome {
+        let key = if action == ResponseAction::Discard { "squall-lost" } else { "squall-cut-off" };
+        self.relay.watch_for(key, action);
+        let mut client = self.new_client(&self.via_relay, key);
+        let began = Instant::now();
+        let outcome = self.execute(&mut *client, &ClientOperation::write(key, 5)).await;
+        let took = began.elapsed();
+        // Keep the client alive briefly, to catch a retry in the background.
+        tokio::time::sleep(OP_TIMEOUT).await;
+        let n_requests = self.relay.n_requests();
+        if n_requests == 0 {
+            return SelfTestOutcome::NotExamined(format!(
+                "the write never reached the node: {outcome:?}"
+            ));
+        }
+        if n_requests > 1 {
+            return SelfTestOutcome::Wrong(format!(
+                "the client sent the same write {n_requests} times; disable retries in its driver, \
+                 because a delayed retry can overwrite a newer write"
+            ));
+        }
+        match outcome {
+            ClientOutcome::Failed(note)
+                if self.wait_for_value(&self.member, key, 5).await.is_ok() =>
+            {
+                SelfTestOutcome::Wrong(format!(
+                    "the client reported the write as `failed` ({note}), but {} stored the value; \
+                     report `unknown` when a request was sent and no response arrived",
+                    self.member.id
+                ))
+            }
+            ClientOutcome::Ok(_) => SelfTestOutcome::Wrong(
+                "the client reported `ok` for a write that received no response".into(),
+            ),
+            ClientOutcome::Unknown(note)
+                if note.message == OPERATION_TIMED_OUT && took > OP_TIMEOUT =>
+            {
+                SelfTestOutcome::Note(
+                    "the client ignores the `timeout` of an operation, so Squall has to kill it \
+                 whenever an operation times out"
+                        .into(),
+                )
+            }
+            _ => SelfTestOutcome::Fine,
+        }
+    }
+
+    /// Checks that a response that arrives after its timeout is not taken for the next response.
+    async fn check_late_response(&self) -> SelfTestOutcome {
+        for (key, value) in [("squall-late", 11), ("squall-next", 22)] {
+            let mut client = self.new_client(&self.member, "late-writer");
+            self.write_with_retries(&mut *client, key, value).await;
+        }
+        self.relay.watch_for("squall-late", ResponseAction::Delay(OP_TIMEOUT + OP_TIMEOUT / 2));
+        let mut client = self.new_client(&self.via_relay, "late");
+        let first = self.execute(&mut *client, &ClientOperation::read("squall-late")).await;
+        if matches!(first, ClientOutcome::Ok(_)) {
+            return SelfTestOutcome::Note(
+                "the client keeps waiting for a response after the operation's timeout has expired"
+                    .into(),
+            );
+        }
+        if self.relay.n_requests() == 0 {
+            return SelfTestOutcome::NotExamined(format!(
+                "the read never reached the node: {first:?}"
+            ));
+        }
+        tokio::time::sleep(OP_TIMEOUT).await;
+        match self.execute(&mut *client, &ClientOperation::read("squall-next")).await {
+            ClientOutcome::Ok(ObservedValue::Number(22)) => SelfTestOutcome::Fine,
+            ClientOutcome::Ok(ObservedValue::Number(11)) => SelfTestOutcome::Wrong(
+                "after a timeout, the client mistook the late response for the response to the \
+                 next operation; make the client close its connection after a timeout"
+                    .into(),
+            ),
+            other => SelfTestOutcome::NotExamined(format!(
+                "after a timeout, the next read returned neither of the two values that the test \
+                 wrote: {other:?}"
+            )),
+        }
+    }
+
+    /// Checks how much latency the client adds to the node's own response time.
+    async fn check_client_overhead(&self) -> SelfTestOutcome {
+        let mut client = self.new_client(&self.via_relay, "timed");
+        let mut overheads = Vec::new();
+        for number in 0..N_TIMED_OPS {
+            let key = format!("squall-timed-{number}");
+            self.relay.watch_for(&key, ResponseAction::Forward);
+            let operation = ClientOperation::read(&*key).into();
+            if client.prepare(&operation, IdempotencyKey(1), PREPARE_TIMEOUT).await.is_err() {
+                return SelfTestOutcome::NotExamined(
+                    "the client is not able to send requests".into(),
+                );
+            }
+            let began = Instant::now();
+            client.perform(&operation, OP_TIMEOUT).await;
+            let took = began.elapsed();
+            overheads.extend(self.relay.node_latency().map(|node| took.saturating_sub(node)));
+        }
+        overheads.light_sort();
+        match overheads.get(overheads.len() / 2) {
+            Some(overhead) if *overhead > CLIENT_OVERHEAD_MAX => SelfTestOutcome::Note(format!(
+                "the client adds {} ms to each operation, which can hide consistency violations \
+                 that last less than that time",
+                overhead.as_millis()
+            )),
+            Some(_) => SelfTestOutcome::Fine,
+            None => {
+                SelfTestOutcome::NotExamined("no response passed through Squall's proxy".into())
+            }
+        }
+    }
+
+    /// Checks whether reads take the 40 ms of a TCP delayed acknowledgement.
+    async fn check_delayed_acks(&self) -> SelfTestOutcome {
+        let mut client = self.new_client(&self.member, "delayed");
+        let mut times = Vec::new();
+        for number in 0..N_TIMED_OPS {
+            let operation = ClientOperation::read(format!("squall-delayed-{number}")).into();
+            if client.prepare(&operation, IdempotencyKey(1), PREPARE_TIMEOUT).await.is_err() {
+                return SelfTestOutcome::NotExamined(
+                    "the client is not able to send requests".into(),
+                );
+            }
+            let began = Instant::now();
+            if let (ClientOutcome::Ok(_), _) = client.perform(&operation, OP_TIMEOUT).await {
+                times.push(began.elapsed());
+            }
+        }
+        if times.is_empty() {
+            return SelfTestOutcome::NotExamined("no read succeeded".into());
+        }
+        match suggests_delayed_acks(&times) {
+            false => SelfTestOutcome::Fine,
+            true => SelfTestOutcome::Note(
+                "each read takes about 40 ms, which suggests TCP delayed acknowledgements caused \
+                 by a message sent in two parts; set TCP_NODELAY in the client and the store, or \
+                 send each message with a single write"
+                    .into(),
+            ),
+        }
+    }
+
+    async fn check_replication(&self) -> SelfTestOutcome {
+        let key = "squall-everywhere";
+        let mut client = self.new_client(&self.member, "everywhere");
+        if !matches!(self.write_with_retries(&mut *client, key, 3).await, ClientOutcome::Ok(_)) {
+            return SelfTestOutcome::NotExamined(
+                "the store did not acknowledge the test write".into(),
+            );
+        }
+        let (mut redirecting, mut silent) = (Vec::new(), Vec::new());
+        for member in self.cluster.members() {
+            let mut reader = self.new_client(member, "reader");
+            match self.execute(&mut *reader, &ClientOperation::read(key)).await {
+                ClientOutcome::Ok(_) => {}
+                ClientOutcome::Failed(note) if note.leader.is_some() => {
+                    redirecting.push(&*member.id);
+                    continue;
+                }
+                // A replica may refuse reads.
+                _ => {
+                    silent.push(&*member.id);
+                    continue;
+                }
+            }
+            if let Err(seen) = self.wait_for_value(member, key, 3).await {
+                return SelfTestOutcome::Note(format!(
+                    "wrote 3 through {}, but {} still returns {seen}; check that the nodes form \
+                     one cluster (the `run` command gets the other nodes in $PEERS)",
+                    self.member.id, member.id
+                ));
+            }
+        }
+        let leads = self.cluster.system().is_leader(&self.member).await;
+        if !redirecting.is_empty() && matches!(leads, Ok(None)) {
+            return SelfTestOutcome::Note(format!(
+                "requests to {} are redirected to another node; set `leader` in the cluster file \
+                 so that clients connect to the leader and faults can target it",
+                redirecting.join(" and ")
+            ));
+        }
+        silent.extend(redirecting);
+        if !silent.is_empty() {
+            return SelfTestOutcome::NotObserved(format!(
+                "no read succeeded on {}",
+                silent.join(", ")
+            ));
+        }
+        SelfTestOutcome::Fine
+    }
+}
+
+/// Returns whether at least 80 % of `times` match a delayed ACK. A merely slow program is less
+/// regular.
+fn suggests_delayed_acks(times: &[Duration]) -> bool {
+    let n_delayed = times.iter().filter(|took| DELAYED_ACK_RANGE.contains(took)).count();
+    !times.is_empty() && n_delayed * 5 >= times.len() * 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forty_milliseconds_again_and_again_are_a_delayed_acknowledgement() {
+        let times = |ms: &[u64]| ms.iter().copied().map(Duration::from_millis).collect::<Vec<_>>();
+        assert!(suggests_delayed_acks(&times(&[44, 41, 40, 43, 1])));
+        assert!(!suggests_delayed_acks(&times(&[44, 41, 12, 43, 1])));
+        assert!(!suggests_delayed_acks(&times(&[50, 70, 55, 61, 49])));
+        assert!(!suggests_delayed_acks(&[]));
+    }
+}

@@ -1,0 +1,103 @@
+//! Compares a store's measured restart and failover times with those in its cluster file, which
+//! determine how long faults last.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use super::SelfTestOutcome;
+use crate::parse::duration::format_time_ms;
+use crate::systems::recovery_times::StoreRecoveryTimes;
+
+/// Suggested times get a 25 % margin and are then rounded up to a multiple of this.
+const ROUNDING_MS: u64 = 500;
+
+/// The restart and failover times measured during the client self-test.
+#[derive(Debug, Default)]
+pub(super) struct RecoveryTimes {
+    /// Time from restarting the killed nodes until one of them serves.
+    pub(super) restart: OnceLock<Duration>,
+    /// Time from killing the leader until a write succeeds again.
+    pub(super) failover: OnceLock<Duration>,
+}
+
+impl RecoveryTimes {
+    /// Suggests the timing fields that the cluster file lacks or sets too low. `needs_takeover`
+    /// means that the store has a leader to replace.
+    pub(super) fn compare_with_declared(
+        &self,
+        declared: Option<StoreRecoveryTimes>,
+        needs_takeover: bool,
+    ) -> SelfTestOutcome {
+        let fields = [
+            ("returns", &self.restart, declared.map(|declared| declared.restart_ms)),
+            ("takes_over", &self.failover, declared.map(|declared| declared.failover_ms)),
+        ];
+        let missing = fields.iter().filter_map(|(name, measured, declared)| {
+            let measured_ms = u64::try_from(measured.get()?.as_millis()).ok()?;
+            // A declared time is sufficient if it is at least the measured one.
+            let is_covered =
+                declared.is_some_and(|declared| declared > 0 && measured_ms <= declared);
+            (!is_covered).then(|| format!("{name} = \"{}\"", format_with_margin(measured_ms)))
+        });
+        let missing: Vec<String> = missing.collect();
+        if self.restart.get().is_none() && self.failover.get().is_none() {
+            return SelfTestOutcome::NotExamined(
+                "the store did not resume serving requests".into(),
+            );
+        }
+        if missing.is_empty() {
+            return match (self.restart.get(), self.failover.get()) {
+                (None, _) => {
+                    SelfTestOutcome::NotObserved("the restart time could not be measured".into())
+                }
+                (_, None) if needs_takeover => {
+                    SelfTestOutcome::NotObserved("the failover time could not be measured".into())
+                }
+                _ => SelfTestOutcome::Fine,
+            };
+        }
+        SelfTestOutcome::Note(format!(
+            "add these measured times to the cluster file, above the first `[table]`, so that \
+             faults last long enough:\n               {}",
+            missing.join("\n               ")
+        ))
+    }
+}
+
+/// Formats a measured time, with a safety margin, in the syntax of a cluster file.
+fn format_with_margin(measured_ms: u64) -> String {
+    format_time_ms((measured_ms * 5 / 4).max(1).next_multiple_of(ROUNDING_MS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_or_short_times_are_suggested() {
+        let times = RecoveryTimes::default();
+        assert!(matches!(
+            times.compare_with_declared(None, false),
+            SelfTestOutcome::NotExamined(_)
+        ));
+        times.restart.set(Duration::from_millis(1_500)).expect("it is new");
+        times.failover.set(Duration::from_millis(4_700)).expect("it is new");
+        let SelfTestOutcome::Note(note) = times.compare_with_declared(None, false) else {
+            panic!("it is to be told")
+        };
+        assert!(
+            note.contains("returns = \"2s\"") && note.contains("takes_over = \"6s\""),
+            "{note}"
+        );
+        let rhythm = |returns_ms, takes_over_ms| {
+            Some(StoreRecoveryTimes { restart_ms: returns_ms, failover_ms: takes_over_ms })
+        };
+        assert_eq!(times.compare_with_declared(rhythm(2_000, 6_000), false), SelfTestOutcome::Fine);
+        let SelfTestOutcome::Note(note) = times.compare_with_declared(rhythm(2_000, 1_000), false)
+        else {
+            panic!("too short")
+        };
+        assert!(!note.contains("returns") && note.contains("takes_over = \"6s\""), "{note}");
+        assert_eq!(format_with_margin(300), "500ms");
+    }
+}

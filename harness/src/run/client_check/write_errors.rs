@@ -1,0 +1,142 @@
+//! Collects the errors with which a healthy store rejects writes, and advises on whether they
+//! should count as failed or unknown.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use squall_workloads::{ClientOperation, ClientOutcome, OperationError, StoreClient};
+
+use super::SelfTestOutcome;
+use super::steps::SelfTestBench;
+use crate::systems::cluster_file::ERROR_IN_RESPONSE;
+
+/// Number of test writes; enough to see an intermittent error.
+const N_WRITES: i64 = 100;
+
+/// Time limit for all test writes together.
+const TIME_LIMIT: Duration = Duration::from_secs(4);
+
+/// Maximum attempts for a write on which a self-test step depends.
+const WRITE_ATTEMPTS: u32 = 8;
+
+/// Phrases that indicate a timeout, after which a write may still take effect.
+const TIMEOUT_PHRASES: [&str; 9] = [
+    "timeout",
+    "time-out",
+    "time out",
+    "timed out",
+    "time limit",
+    "deadline",
+    "too long",
+    "canceled",
+    "cancelled",
+];
+
+/// HTTP statuses that indicate a timeout: Request Timeout and Gateway Timeout.
+const TIMEOUT_STATUSES: [&str; 2] = ["http-408", "http-504"];
+
+impl SelfTestBench<'_> {
+    /// Writes a value, retrying a few times if it does not succeed.
+    pub(super) async fn write_with_retries(
+        &self,
+        client: &mut dyn StoreClient,
+        key: &str,
+        value: i64,
+    ) -> ClientOutcome {
+        let mut outcome = self.execute(client, &ClientOperation::write(key, value)).await;
+        for _ in 1..WRITE_ATTEMPTS {
+            if matches!(outcome, ClientOutcome::Ok(_)) {
+                break;
+            }
+            outcome = self.execute(client, &ClientOperation::write(key, value)).await;
+        }
+        outcome
+    }
+
+    /// Checks whether the healthy store answers writes with errors that are recorded as unknown
+    /// outcomes.
+    pub(super) async fn check_write_errors(&self) -> SelfTestOutcome {
+        let mut client = self.new_client(&self.member, "told");
+        let (began, mut errors, mut any_succeeded) = (Instant::now(), BTreeMap::new(), false);
+        for number in 0..N_WRITES {
+            if began.elapsed() > TIME_LIMIT {
+                break;
+            }
+            let write = ClientOperation::write(format!("squall-told-{}", number % 5), number);
+            match self.execute(&mut *client, &write).await {
+                ClientOutcome::Ok(_) => any_succeeded = true,
+                ClientOutcome::Unknown(note) => {
+                    errors.entry(note.message.clone()).or_insert(note);
+                }
+                ClientOutcome::Failed(_) => {}
+            }
+        }
+        match errors.into_values().find_map(|note| advice_for_error(&note)) {
+            Some(explanation) => SelfTestOutcome::Note(explanation),
+            None if any_succeeded => SelfTestOutcome::Fine,
+            None => SelfTestOutcome::NotExamined("no write was acknowledged".into()),
+        }
+    }
+}
+
+/// Returns advice for the cluster file's author about an error that left a write's outcome unknown.
+fn advice_for_error(note: &OperationError) -> Option<String> {
+    let message = note.message.trim();
+    let (is_http, is_from_client) = (note.kind.starts_with("http-"), note.kind == "unknown");
+    if !(note.kind == ERROR_IN_RESPONSE || is_http || is_from_client) {
+        return None; // The store did not respond at all.
+    }
+    let lower = message.to_lowercase();
+    let is_timeout = TIMEOUT_STATUSES.contains(&&*note.kind);
+    if is_timeout || TIMEOUT_PHRASES.iter().any(|phrase| lower.contains(phrase)) {
+        return Some(format!(
+            "the healthy store responded to a write with `{message}`. Such a write may still take \
+             effect, so `unknown` is the correct outcome"
+        ));
+    }
+    let how = if is_from_client {
+        "make the client report `failed`".to_owned()
+    } else if is_http {
+        format!(
+            "add the status code to the `[http]` table: `failed = [{}]`",
+            note.kind.trim_start_matches("http-")
+        )
+    } else {
+        format!(
+            "add the error to the `[http]` table: `failed = [{}]`",
+            serde_json::Value::from(message)
+        )
+    };
+    Some(format!(
+        "the healthy store responded to a write with `{message}`, which Squall records as an unknown \
+         outcome. If this error guarantees that the write never takes effect, {how}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_is_suggested_for_refusals_but_never_for_timeouts() {
+        let advice = |kind: &'static str, message: &str| {
+            advice_for_error(&OperationError::new(kind, message))
+        };
+        let locked = advice(ERROR_IN_RESPONSE, "database is locked").unwrap();
+        assert!(locked.contains("`failed = [\"database is locked\"]`"), "{locked}");
+        assert!(advice("http-500", "status 500: busy").unwrap().contains("`failed = [500]`"));
+        assert!(advice("unknown", "busy").unwrap().contains("make the client report `failed`"));
+        for late in ["Request Timeout", "context deadline exceeded", "the query timed out"] {
+            for kind in [ERROR_IN_RESPONSE, "http-500", "unknown"] {
+                let late = advice(kind, late).unwrap();
+                assert!(
+                    !late.contains("failed") && late.contains("`unknown` is the correct outcome"),
+                    "{late}"
+                );
+            }
+        }
+        assert!(!advice("http-504", "status 504:").unwrap().contains("failed"));
+        assert_eq!(advice("timeout", "no reply in time"), None);
+        assert_eq!(advice("connection-lost", "reset"), None);
+    }
+}

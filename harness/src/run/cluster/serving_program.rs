@@ -1,0 +1,37 @@
+//! Identifies the program that serves clients on a node. A cluster file's command may start a
+//! wrapper, but the verdict is about the program that the wrapper runs.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::NodeCluster;
+use super::sockets::listening_sockets;
+use crate::systems::program::{ListeningProcess, sha256};
+
+impl NodeCluster {
+    /// Returns the program that listens on the node's port, or `None` if it cannot be determined.
+    pub(crate) fn serving_program(&self, node: &str) -> Option<ListeningProcess> {
+        let sockets = listening_sockets(self.target(node).init_pid?, self.system.port()?);
+        let processes = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
+            let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
+            Some((pid, entry.path()))
+        });
+        let owns_socket = |process: &PathBuf| {
+            let files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
+            files
+                .filter_map(|file| fs::read_link(file.path()).ok())
+                .any(|file| sockets.iter().any(|socket| file.as_os_str() == socket.as_str()))
+        };
+        // Workers inherit their parent's socket, so take the lowest pid.
+        let (_, process) = processes.filter(|(_, process)| owns_socket(process)).min()?;
+        let args = fs::read(process.join("cmdline")).ok()?;
+        let args = args.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
+        let exe = process.join("exe");
+        Some(ListeningProcess {
+            path: fs::read_link(&exe).ok()?,
+            // Hash via `/proc/PID/exe`, which is the running binary even if the file was replaced.
+            sha256: sha256(&exe).ok()?,
+            args: args.map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
+        })
+    }
+}

@@ -1,0 +1,316 @@
+//! Drives one change feed through a series of subscriptions, each resuming where the previous one
+//! ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::RngExt;
+use rand_chacha::ChaCha8Rng;
+use serde_json::{Map, Value, json};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::FINAL_SILENCE;
+use crate::run::record::RecorderHandle;
+use crate::systems::cluster_file::{FeedLauncher, FeedProgram};
+
+/// Lifetime of a subscription during the fault phase. Short ones end while still catching up.
+const LIFETIME_MS: std::ops::Range<u64> = 100..4_000;
+
+/// Every third feed keeps its subscriptions open this many times longer.
+const LONG_LIFETIME_FACTOR: u32 = 10;
+
+/// How long a slow consumer stops reading.
+const STALL_MS: std::ops::Range<u64> = 200..2_000;
+
+/// Delay before resubscribing on the next node.
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
+
+/// Timeout for establishing a subscription; allows for starting an interpreter on a busy machine.
+const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long to keep resubscribing after the workload ends. Node availability is checked elsewhere.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The fields that a feed program may send.
+const FEED_FIELDS: [&str; 5] = ["opened", "event", "events", "bookmark", "closed"];
+
+/// Prefix of the keys that exist throughout the fault phase.
+const LONG_LIVED_PREFIX: &str = "s";
+
+/// The state of one change feed across its subscriptions.
+pub(super) struct FeedConsumer {
+    pub(super) number: u32,
+    pub(super) programs: Arc<FeedLauncher>,
+    pub(super) nodes: Arc<[String]>,
+    pub(super) history: RecorderHandle,
+    pub(super) is_draining: watch::Receiver<bool>,
+    /// Dropped once the first subscription is established.
+    pub(super) is_opening: Option<mpsc::Sender<()>>,
+    pub(super) rng: ChaCha8Rng,
+}
+
+/// How a subscription ended.
+#[derive(PartialEq, Eq)]
+enum SubscriptionOutcome {
+    /// The feed stayed silent for long enough after the workload ended.
+    Drained,
+    /// Squall, the feed program or the store closed the subscription.
+    Disconnected,
+}
+
+/// Subscribes to one node after another until the feed is drained or `DRAIN_TIMEOUT` expires.
+pub(super) async fn run_feed(mut consumer: FeedConsumer) {
+    let mut next_revision = None;
+    let mut drain_deadline = None;
+    // Feeds with the same `number % 3` behave alike, so start them on different nodes.
+    let first = (consumer.number + consumer.number / 3) as usize;
+    for node in first.. {
+        let node = node % consumer.nodes.len().max(1);
+        let Some(node) = consumer.nodes.get(node).cloned() else { return };
+        if consumer.run_subscription(&node, &mut next_revision).await
+            == SubscriptionOutcome::Drained
+        {
+            return;
+        }
+        if *consumer.is_draining.borrow() {
+            let until = *drain_deadline.get_or_insert_with(|| Instant::now() + DRAIN_TIMEOUT);
+            if Instant::now() > until {
+                return;
+            }
+        }
+        sleep(RECONNECT_DELAY).await;
+    }
+}
+
+impl FeedConsumer {
+    fn record(&self, body: &Map<String, Value>) {
+        self.history.record_feed_line(&format!("w{}", self.number), body);
+    }
+
+    /// Runs one subscription on `node`. `next_revision` is the first revision not yet delivered, if
+    /// the store has revisions.
+    async fn run_subscription(
+        &mut self,
+        node: &str,
+        next_revision: &mut Option<i64>,
+    ) -> SubscriptionOutcome {
+        let was_draining = *self.is_draining.borrow();
+        let request = self.record_request(node, *next_revision);
+        let program = match self.programs.launch(node, &request).await {
+            Ok(program) => program,
+            Err(why) => return self.record_disconnect(&why),
+        };
+        let mut subscription = ActiveSubscription::new(program, self.number, &mut self.rng);
+        loop {
+            let is_draining = *self.is_draining.borrow_and_update();
+            if is_draining && !was_draining && next_revision.is_some() {
+                // Resubscribe: a connection that was partitioned may stay silent as long again
+                // after healing.
+                return self.record_disconnect("cut");
+            }
+            if !is_draining {
+                subscription.stall_if_due().await;
+            }
+            let until = subscription.read_deadline(is_draining);
+            let line = tokio::select! {
+                line = timeout_at(until, subscription.program.next_line()) => line,
+                Ok(()) = self.is_draining.changed(), if !is_draining => {
+                    // The final silence is measured from the start of draining.
+                    subscription.last_activity = Instant::now();
+                    continue;
+                }
+            };
+            let ended = match line {
+                Err(_) if subscription.opened.is_none() => {
+                    Some(self.record_disconnect("the subscription was not established in time"))
+                }
+                Err(_) if is_draining => Some(self.record_drained(&subscription, was_draining)),
+                Err(_) => Some(self.record_disconnect("cut")),
+                Ok(None) => Some(self.record_disconnect("the feed program exited")),
+                Ok(Some(line)) => self.handle_line(&line, &mut subscription, next_revision),
+            };
+            if let Some(ended) = ended {
+                return ended;
+            }
+        }
+    }
+
+    /// Records a subscription request and returns the line to send to the feed program.
+    fn record_request(&self, node: &str, next_revision: Option<i64>) -> String {
+        let mut request = Map::from_iter([("f".to_owned(), json!("watch"))]);
+        // Every third feed watches only a key prefix.
+        if self.number % 3 == 2 {
+            request.insert("prefix".into(), json!(LONG_LIVED_PREFIX));
+        }
+        if let Some(from) = next_revision {
+            request.insert("from".into(), json!(from));
+        }
+        request.insert("node".into(), json!(node));
+        self.record(&request);
+        request.insert("type".into(), json!("feed"));
+        request.insert("name".into(), json!(format!("w{}", self.number)));
+        Value::Object(request).to_string()
+    }
+
+    /// Handles a line from the feed program. Returns `Some` if the line ends the subscription.
+    fn handle_line(
+        &mut self,
+        line: &str,
+        subscription: &mut ActiveSubscription,
+        next_revision: &mut Option<i64>,
+    ) -> Option<SubscriptionOutcome> {
+        let body = match parse_feed_line(line) {
+            Ok(body) => body,
+            Err(why) => return Some(self.record_disconnect(&why)),
+        };
+        if body.contains_key("opened") {
+            subscription.opened.get_or_insert_with(Instant::now);
+            self.is_opening = None;
+        }
+        if !body.contains_key("bookmark") {
+            subscription.last_activity = Instant::now();
+        }
+        self.record(&body);
+        *next_revision = next_revision_after(&body).max(*next_revision).or_else(|| {
+            // Changes after the opening revision must be delivered, even across a disconnect.
+            body.get("opened")?.get("revision")?.as_i64().map(|at| at + 1)
+        });
+        let compacted = body.get("closed")?.get("compacted").and_then(Value::as_i64);
+        *next_revision = compacted
+            .map(|compacted| revision_after_compaction(*next_revision, compacted))
+            .or(*next_revision);
+        Some(SubscriptionOutcome::Disconnected)
+    }
+
+    fn record_disconnect(&self, why: &str) -> SubscriptionOutcome {
+        self.record(&Map::from_iter([("closed".to_owned(), json!({ "why": why }))]));
+        SubscriptionOutcome::Disconnected
+    }
+
+    /// Records the final close. The length of the silence is recorded only if no fault can have
+    /// affected the connection.
+    fn record_drained(
+        &self,
+        subscription: &ActiveSubscription,
+        is_untouched: bool,
+    ) -> SubscriptionOutcome {
+        let waited_ms =
+            is_untouched.then(|| subscription.last_activity.elapsed().as_millis() as u64);
+        let end = json!({ "why": "end", "waited_ms": waited_ms });
+        self.record(&Map::from_iter([("closed".to_owned(), end)]));
+        SubscriptionOutcome::Drained
+    }
+}
+
+/// One subscription of a change feed to a node.
+struct ActiveSubscription {
+    program: FeedProgram,
+    began: Instant,
+    /// Time at which the program confirmed the subscription.
+    opened: Option<Instant>,
+    last_activity: Instant,
+    /// Lifetime of the subscription during the fault phase.
+    lifetime: Duration,
+    /// A one-off pause in reading, as its duration and its delay after opening.
+    stall: Option<(Duration, Duration)>,
+}
+
+impl ActiveSubscription {
+    fn new(program: FeedProgram, number: u32, rng: &mut ChaCha8Rng) -> ActiveSubscription {
+        let mut sample_ms = |ms| Duration::from_millis(rng.random_range(ms));
+        let (cut_after, slow_after, slow_for) =
+            (sample_ms(LIFETIME_MS), sample_ms(LIFETIME_MS), sample_ms(STALL_MS));
+        // A long-lived subscription is needed to observe a node that is partitioned for a while.
+        let cut_after = if number % 3 == 1 { LONG_LIFETIME_FACTOR * cut_after } else { cut_after };
+        let slow = rng.random_ratio(1, 3).then_some((slow_for, slow_after));
+        let began = Instant::now();
+        ActiveSubscription {
+            program,
+            began,
+            opened: None,
+            last_activity: began,
+            lifetime: cut_after,
+            stall: slow,
+        }
+    }
+
+    /// Stops reading for a while if the stall is due, so that the pipe and the connection fill up.
+    async fn stall_if_due(&mut self) {
+        let open_for = self.opened.map_or(Duration::ZERO, |opened| opened.elapsed());
+        if let Some((slow_for, _)) = self.stall.take_if(|(_, after)| open_for >= *after) {
+            sleep(slow_for).await;
+        }
+    }
+
+    /// Returns the deadline for the next line from the feed program.
+    fn read_deadline(&self, is_draining: bool) -> Instant {
+        match self.opened {
+            None => self.began + SUBSCRIBE_TIMEOUT,
+            Some(opened) if !is_draining => opened + self.lifetime,
+            Some(_) => self.last_activity + FINAL_SILENCE,
+        }
+    }
+}
+
+/// Parses a line from a feed program, keeping only the known fields.
+fn parse_feed_line(line: &str) -> Result<Map<String, Value>, String> {
+    let short: String = line.chars().take(80).collect();
+    let mut body: Map<String, Value> = serde_json::from_str(line)
+        .map_err(|_| format!("invalid line from the change feed: `{short}`; see docs/feeds.md"))?;
+    body.retain(|name, _| FEED_FIELDS.contains(&name.as_str()));
+    if body.is_empty() {
+        return Err(format!(
+            "the change feed line `{short}` has none of the fields {}; see docs/feeds.md",
+            FEED_FIELDS.join(", ")
+        ));
+    }
+    Ok(body)
+}
+
+/// Returns the revision after the highest one in the line's events and bookmark.
+fn next_revision_after(body: &Map<String, Value>) -> Option<i64> {
+    let revision = |entry: &Value| entry.get("revision").unwrap_or(entry).as_i64();
+    let events = body.get("events").and_then(Value::as_array).into_iter().flatten();
+    let entries = events.chain(body.get("event")).chain(body.get("bookmark"));
+    entries.filter_map(revision).max().map(|last| last + 1)
+}
+
+/// Returns the revision at which to resume after a compaction error: the compacted revision, or one
+/// past the requested revision if that was refused too.
+fn revision_after_compaction(requested: Option<i64>, compacted: i64) -> i64 {
+    requested.map_or(
+        compacted,
+        |requested| if requested < compacted { compacted } else { requested + 1 },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feed_resumes_at_the_compacted_revision() {
+        assert_eq!(revision_after_compaction(Some(5), 12), 12);
+        assert_eq!(revision_after_compaction(Some(12), 12), 13);
+        assert_eq!(revision_after_compaction(None, 12), 12);
+    }
+
+    #[test]
+    fn a_feed_resumes_after_the_last_revision() {
+        let next_after =
+            |line: &str| next_revision_after(&parse_feed_line(line).expect("a line of a feed"));
+        assert_eq!(next_after(r#"{"event":{"key":"k","revision":12}}"#), Some(13));
+        assert_eq!(next_after(r#"{"events":[{"revision":12},{"revision":14}],"x":1}"#), Some(15));
+        assert_eq!(next_after(r#"{"bookmark":20}"#), Some(21));
+        // `opened` gives the store's current revision, not one that has been delivered.
+        assert_eq!(next_after(r#"{"opened":{"revision":30}}"#), None);
+        assert_eq!(next_after(r#"{"event":{"key":"k"}}"#), None);
+    }
+
+    #[test]
+    fn an_answer_to_an_operation_is_not_a_feed() {
+        assert!(parse_feed_line(r#"{"ok":1}"#).unwrap_err().contains("docs/feeds.md"));
+        assert!(parse_feed_line("hello").unwrap_err().contains("`hello`"));
+    }
+}

@@ -1,0 +1,287 @@
+//! Persists the unhealed faults of an existing cluster, so that a later run can heal them however
+//! this run ends.
+
+use std::collections::BTreeSet;
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context, Result, anyhow};
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
+use squall_checker::sorting;
+
+use crate::results::versioned_json;
+use crate::systems::SystemPlan;
+use crate::systems::program::sha256_text;
+
+/// Name of the JSON field that holds the file's format version.
+const FORMAT_FIELD: &str = "squall_open_faults";
+
+/// The contents of a ledger file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UnhealedFaults {
+    /// Directory of the run that injected the faults.
+    pub(crate) run: PathBuf,
+    /// The cluster file, including the commands that heal the faults.
+    pub(crate) system: SystemPlan,
+    /// The unhealed faults, as pairs of fault name and target node.
+    pub(crate) open: BTreeSet<(String, String)>,
+}
+
+/// The on-disk record of one cluster's unhealed faults.
+#[derive(Debug)]
+pub(crate) struct FaultLedger {
+    path: PathBuf,
+    unhealed: Mutex<Option<UnhealedFaults>>,
+}
+
+/// File locks that keep other runs from using a set of nodes until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct NodeLocks {
+    _locks: Vec<File>,
+}
+
+/// The process of a run that holds node locks. Each has its own, as either may outlive the other.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum LockHolder {
+    /// The process that the user started.
+    Run,
+    /// The worker process that injects faults.
+    Worker,
+}
+
+impl NodeLocks {
+    /// Locks `nodes` against use by other runs.
+    ///
+    /// # Errors
+    /// If another run is using one of the nodes.
+    pub(crate) fn acquire(nodes: &[String], holder: LockHolder) -> Result<NodeLocks> {
+        NodeLocks::acquire_in(&state_dir()?, nodes, holder)
+    }
+
+    fn acquire_in(dir: &Path, nodes: &[String], holder: LockHolder) -> Result<NodeLocks> {
+        let lock = |node: &String| {
+            let path = dir.join(format!("{}.{holder:?}.lock", &sha256_text(node)[..16]));
+            let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
+            let file = file.with_context(|| format!("cannot open {}", path.display()))?;
+            flock(&file, FlockOperation::NonBlockingLockExclusive)
+                .map_err(|_| anyhow!("another Squall run is already using {node}"))?;
+            Ok(file)
+        };
+        Ok(NodeLocks {
+            _locks: sorting::collect_set(nodes).into_iter().map(lock).collect::<Result<_>>()?,
+        })
+    }
+}
+
+/// Returns the node list of each cluster that has unhealed faults and shares a node with `nodes`.
+/// Overlap suffices, because the cluster file may have been edited since.
+///
+/// # Errors
+/// If the state directory cannot be read.
+pub(crate) fn find_unhealed_clusters(nodes: &[String]) -> Result<Vec<Vec<String>>> {
+    find_unhealed_clusters_in(&state_dir()?, nodes)
+}
+
+fn find_unhealed_clusters_in(dir: &Path, nodes: &[String]) -> Result<Vec<Vec<String>>> {
+    let mut clusters = Vec::new();
+    for entry in std::fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+        let path = entry.with_context(|| format!("cannot read {}", dir.display()))?.path();
+        let is_list = path.extension().is_some_and(|end| end == "json");
+        // Skip an unreadable ledger; a run against that cluster will report it.
+        let open: Option<UnhealedFaults> =
+            is_list.then(|| versioned_json::read(&path, FORMAT_FIELD).ok()?).flatten();
+        let Some(SystemPlan::ClusterFile(settings)) = open.map(|open| open.system) else {
+            continue;
+        };
+        if settings.cluster.nodes.iter().any(|node| nodes.contains(node)) {
+            clusters.push(settings.cluster.nodes);
+        }
+    }
+    Ok(clusters)
+}
+
+impl FaultLedger {
+    /// Opens the ledger of the cluster that consists of `nodes`.
+    ///
+    /// # Errors
+    /// If the state directory cannot be created or the ledger cannot be read.
+    pub(crate) fn open(nodes: &[String]) -> Result<FaultLedger> {
+        FaultLedger::open_in(&state_dir()?, nodes)
+    }
+
+    fn open_in(dir: &Path, nodes: &[String]) -> Result<FaultLedger> {
+        let mut nodes = nodes.to_vec();
+        nodes.sort_unstable();
+        let name = &sha256_text(&nodes.join(" "))[..16];
+        let path = dir.join(format!("{name}.json"));
+        let unhealed = versioned_json::read(&path, FORMAT_FIELD);
+        let unhealed = unhealed.with_context(|| format!("cannot read {}", path.display()))?;
+        Ok(FaultLedger { path, unhealed: Mutex::new(unhealed) })
+    }
+
+    /// Returns the unhealed faults, or `None` if there are none.
+    pub(crate) fn unhealed_faults(&self) -> Option<UnhealedFaults> {
+        let unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
+        unhealed.clone().filter(|unhealed| !unhealed.open.is_empty())
+    }
+
+    /// Records that `faults` are about to be injected.
+    ///
+    /// # Errors
+    /// If the ledger cannot be written, in which case the faults must not be injected.
+    pub(crate) fn record_injected(
+        &self,
+        (run, system): (&Path, &SystemPlan),
+        faults: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<()> {
+        let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
+        let new = || UnhealedFaults {
+            run: run.to_owned(),
+            system: system.clone(),
+            open: BTreeSet::new(),
+        };
+        unhealed.get_or_insert_with(new).open.extend(faults);
+        self.write(unhealed.as_ref())
+    }
+
+    /// Takes the fault commands from a newer cluster file, in case the user has fixed them,
+    /// provided that it defines all unhealed faults. Keeps the old node list, because faults refer
+    /// to nodes by position.
+    ///
+    /// # Errors
+    /// If the ledger cannot be written.
+    pub(crate) fn update_commands(&self, system: &SystemPlan) -> Result<()> {
+        let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
+        let kinds = system.settings().custom_fault_kinds();
+        let is_defined = |(name, _): &(String, String)| kinds.iter().any(|kind| kind.name == name);
+        let Some(open) = unhealed.as_mut().filter(|open| open.open.iter().all(is_defined)) else {
+            return Ok(());
+        };
+        if let (SystemPlan::ClusterFile(stored), SystemPlan::ClusterFile(newer)) =
+            (&mut open.system, system)
+        {
+            stored.cluster.fault.clone_from(&newer.cluster.fault);
+            stored.files.clone_from(&newer.files);
+        }
+        self.write(unhealed.as_ref())
+    }
+
+    /// Records that `fault` has been healed.
+    ///
+    /// # Errors
+    /// If the ledger cannot be written.
+    pub(crate) fn record_healed(&self, fault: &(String, String)) -> Result<()> {
+        let mut unhealed = self.unhealed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(open) = unhealed.as_mut() {
+            open.open.remove(fault);
+        }
+        if unhealed.as_ref().is_some_and(|unhealed| unhealed.open.is_empty()) {
+            *unhealed = None;
+        }
+        self.write(unhealed.as_ref())
+    }
+
+    /// Replaces the ledger file atomically, or removes it if there are no unhealed faults.
+    fn write(&self, unhealed: Option<&UnhealedFaults>) -> Result<()> {
+        let written = || -> std::io::Result<()> {
+            let Some(unhealed) = unhealed else {
+                return match std::fs::remove_file(&self.path) {
+                    Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+                    _ => Ok(()),
+                };
+            };
+            let temp_path = self.path.with_extension("new");
+            let text = crate::codec::to_pretty_json(&versioned_json::versioned_fields(
+                FORMAT_FIELD,
+                unhealed,
+            ));
+            let mut file = File::create(&temp_path)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            std::fs::rename(&temp_path, &self.path)
+        };
+        written().with_context(|| format!("cannot write {}", self.path.display()))
+    }
+}
+
+/// Creates and returns Squall's state directory (XDG Base Directory Specification).
+fn state_dir() -> Result<PathBuf> {
+    let absolute =
+        |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|dir| dir.is_absolute());
+    let state = absolute("XDG_STATE_HOME")
+        .or_else(|| absolute("HOME").map(|home| home.join(".local/state")))
+        .context(
+            "cannot find a directory for the list of unhealed faults; set XDG_STATE_HOME or HOME",
+        )?;
+    let dir = state.join("squall");
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    Ok(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::systems::cluster_file::ClusterFileSettings;
+
+    fn system() -> SystemPlan {
+        let text = "nodes = ['127.0.0.1:1']\nclient = 'c'\n[fault.x]\nstart = 'a'\nend = 'b'\n";
+        let settings = ClusterFileSettings::read(Path::new("/db/live.toml"), text, 3).unwrap();
+        SystemPlan::ClusterFile(Box::new(settings))
+    }
+
+    #[test]
+    fn unhealed_faults_are_visible_to_the_next_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let ledger = |nodes: &[&str]| {
+            let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+            FaultLedger::open_in(dir.path(), &nodes).unwrap()
+        };
+        let (first, system) = (ledger(&["a:1", "b:1"]), system());
+        assert_eq!(first.unhealed_faults(), None);
+        let faults = ["n1", "n2"].map(|node| ("x".to_owned(), node.to_owned()));
+        first.record_injected((Path::new("/runs/1"), &system), faults.clone()).unwrap();
+        first.record_healed(&faults[0]).unwrap();
+        assert_eq!(ledger(&["c:1"]).unhealed_faults(), None, "that is another cluster");
+        let again = ledger(&["b:1", "a:1"]);
+        let left = again.unhealed_faults().unwrap();
+        assert_eq!((&left.run, &left.system), (&PathBuf::from("/runs/1"), &system));
+        assert_eq!(left.open, [faults[1].clone()].into());
+        let fixed = match &left.system {
+            SystemPlan::ClusterFile(settings) => {
+                let mut settings = settings.clone();
+                settings.cluster.fault.get_mut("x").unwrap().end = Some("c".into());
+                SystemPlan::ClusterFile(settings)
+            }
+            _ => unreachable!("it was one"),
+        };
+        let mut reordered = fixed.clone();
+        if let SystemPlan::ClusterFile(settings) = &mut reordered {
+            settings.cluster.nodes.insert(0, "127.0.0.1:2".into());
+        }
+        again.update_commands(&reordered).unwrap();
+        let with = |nodes: [&str; 2]| {
+            find_unhealed_clusters_in(dir.path(), &nodes.map(String::from)).unwrap()
+        };
+        assert_eq!(with(["c:1", "127.0.0.1:1"]), [["127.0.0.1:1"]]);
+        assert!(with(["c:1", "d:1"]).is_empty());
+        assert_eq!(ledger(&["a:1", "b:1"]).unhealed_faults().unwrap().system, fixed);
+        again.record_healed(&faults[1]).unwrap();
+        assert_eq!(ledger(&["a:1", "b:1"]).unhealed_faults(), None);
+    }
+
+    #[test]
+    fn two_runs_never_use_a_cluster_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let acquire = |nodes: [&str; 2]| {
+            NodeLocks::acquire_in(dir.path(), &nodes.map(String::from), LockHolder::Run)
+        };
+        let claim = acquire(["a:1", "b:1"]).unwrap();
+        assert!(acquire(["c:1", "b:1"]).unwrap_err().to_string().contains("another Squall run"));
+        acquire(["c:1", "d:1"]).unwrap();
+        drop(claim);
+        acquire(["c:1", "b:1"]).unwrap();
+    }
+}

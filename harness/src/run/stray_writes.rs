@@ -1,0 +1,120 @@
+//! Detects files that image-based nodes write outside their data directories, where disk faults
+//! have no effect. A store that kept its data there would survive every simulated power failure.
+//!
+//! Many images write configuration files at start-up. Files that exist before the workload and do
+//! not change during it cannot hold client data, and are ignored.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use squall_checker::history::mark::{HarnessFinding, OUT_OF_REACH};
+
+use crate::results::RunDirectory;
+use crate::run::cluster::NodeCluster;
+use crate::run::record::RecorderHandle;
+use crate::sandbox::container::{WRITABLE_LAYER_DIR, upper_dir};
+use crate::systems::program::sha256;
+use crate::tasks;
+
+/// Prefix of the JVM's performance data files, which a killed JVM leaves in `/tmp`.
+const JVM_PERF_DATA_PREFIX: &str = "tmp/hsperfdata_";
+
+/// SHA-256 hashes of files, by path relative to the root.
+type FileHashes = BTreeMap<PathBuf, String>;
+
+/// The files in each node's writable layer before the workload starts.
+pub(super) struct FileBaseline {
+    nodes: Vec<(String, PathBuf, FileHashes)>,
+    image_root: PathBuf,
+}
+
+impl FileBaseline {
+    /// Hashes the files that nodes have written so far. Returns `None` unless they run from an
+    /// image.
+    pub(super) async fn capture(
+        cluster: &Arc<NodeCluster>,
+        run_dir: &RunDirectory,
+    ) -> Option<FileBaseline> {
+        let image_root = cluster.system().first_files()?;
+        let written = |node: &str| upper_dir(&run_dir.node(node).root().join(WRITABLE_LAYER_DIR));
+        let nodes = cluster.nodes().iter().map(|node| (node.id.clone(), written(&node.id)));
+        let nodes: Vec<_> = nodes.collect();
+        let task = tasks::run_blocking(move || {
+            let nodes = nodes.into_iter().map(|(node, written)| {
+                let files = hash_files(&written);
+                (node, written, files)
+            });
+            FileBaseline { nodes: nodes.collect(), image_root }
+        });
+        task.await.ok()
+    }
+
+    /// Records how many files each node has changed since, by directory. Call after all nodes exit.
+    pub(super) async fn record_changes(self, history: &RecorderHandle) {
+        let found = tasks::run_blocking(move || {
+            let node_changes = |(node, written, before): &(String, PathBuf, FileHashes)| {
+                (node.clone(), self.count_changed_files(written, before))
+            };
+            self.nodes.iter().map(node_changes).collect::<Vec<_>>()
+        });
+        for (node, counters) in found.await.unwrap_or_default() {
+            if !counters.is_empty() {
+                history.finding(HarnessFinding::Counters { node, counters });
+            }
+        }
+    }
+
+    fn count_changed_files(&self, written: &Path, before: &FileHashes) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for (path, hash) in hash_files(written) {
+            let is_jvm_perf_data = path.to_string_lossy().starts_with(JVM_PERF_DATA_PREFIX);
+            // Changing a file's owner copies it to the writable layer with the same contents.
+            let matches_image = || sha256(&self.image_root.join(&path)).is_ok_and(|it| it == hash);
+            if before.get(&path) == Some(&hash) || is_jvm_perf_data || matches_image() {
+                continue;
+            }
+            let dir = Path::new("/").join(path.parent().unwrap_or(Path::new("")));
+            *counts.entry(format!("{OUT_OF_REACH}{}", dir.display())).or_default() += 1;
+        }
+        counts
+    }
+}
+
+/// Hashes all non-empty files below `root`, skipping unreadable ones.
+fn hash_files(root: &Path) -> FileHashes {
+    let (mut found, mut pending) = (FileHashes::new(), vec![root.to_owned()]);
+    while let Some(dir) = pending.pop() {
+        for entry in fs::read_dir(&dir).into_iter().flatten().flatten() {
+            let (path, metadata) = (entry.path(), entry.metadata());
+            match metadata {
+                Ok(metadata) if metadata.is_dir() => pending.push(path),
+                Ok(metadata) if metadata.is_file() && metadata.len() > 0 => {
+                    let Ok(hash) = sha256(&path) else { continue };
+                    let name = path.strip_prefix(root).expect("it was found below the root");
+                    found.insert(name.to_owned(), hash);
+                }
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jvm_perf_data_is_ignored() {
+        let written = tempfile::tempdir().unwrap();
+        for folder in ["tmp/hsperfdata_root", "tmp/store"] {
+            fs::create_dir_all(written.path().join(folder)).unwrap();
+            fs::write(written.path().join(folder).join("7"), "x").unwrap();
+        }
+        let before = FileBaseline { nodes: Vec::new(), image_root: written.path().join("image") };
+        let changed = before.count_changed_files(written.path(), &FileHashes::new());
+        assert_eq!(Vec::from_iter(changed.into_keys()), [format!("{OUT_OF_REACH}/tmp/store")]);
+    }
+}

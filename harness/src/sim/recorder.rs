@@ -1,0 +1,165 @@
+//! Records the history of a simulated run in memory.
+
+use squall_checker::history::History;
+use squall_checker::history::build::HistoryBuilder;
+use squall_checker::history::event::HistoryEvent;
+use squall_checker::history::mark::{FaultStage, HarnessFinding, HistoryHeader};
+use squall_checker::history::write::{OperationLine, write_event, write_header, write_operation};
+use squall_node::sim::RunDigest;
+use squall_workloads::{ClientOutcome, ObservedValue, StoreRequest};
+
+use crate::run::record::line::{non_client_event, operation_line, split_name_and_value, to_json};
+use crate::run::record::transaction;
+
+/// Builds the history of a simulated run.
+#[derive(Debug)]
+pub(super) struct SimRecorder {
+    builder: HistoryBuilder,
+    /// The serialised history, as a real run would write it, if it is needed.
+    lines: Option<Vec<u8>>,
+    /// Whether the history is parsed from `lines` at the end; the builder cannot hold transactions.
+    parses_lines: bool,
+    index: u64,
+    digest: RunDigest,
+}
+
+/// The finished history of a simulated run.
+pub(super) struct SimRecording {
+    pub(super) history: History,
+    /// The serialised history; empty if it was not needed.
+    pub(super) lines: Vec<u8>,
+    /// A hash of all operation outcomes.
+    pub(super) digest: u64,
+}
+
+impl SimRecorder {
+    /// Creates a recorder. The history is serialised if it `has_lines` or `has_transactions`.
+    pub(super) fn new(
+        header: HistoryHeader,
+        has_lines: bool,
+        has_transactions: bool,
+    ) -> SimRecorder {
+        let lines = (has_lines || has_transactions).then(|| {
+            let mut lines = Vec::new();
+            write_header(&mut lines, &header);
+            lines
+        });
+        SimRecorder {
+            builder: HistoryBuilder::new(header),
+            lines,
+            parses_lines: has_transactions,
+            index: 0,
+            digest: RunDigest::default(),
+        }
+    }
+
+    fn push_operation(&mut self, line: &OperationLine<'_>) {
+        self.builder.push_operation(line);
+        if let Some(lines) = &mut self.lines {
+            write_operation(lines, line);
+        }
+    }
+
+    fn push_event(&mut self, event: HistoryEvent) {
+        if let Some(lines) = &mut self.lines {
+            write_event(lines, &event);
+        }
+        if !self.parses_lines {
+            self.builder.push_event(event);
+        }
+    }
+
+    fn next_index(&mut self) -> u64 {
+        self.index += 1;
+        self.index - 1
+    }
+
+    pub(super) fn record_invocation(
+        &mut self,
+        time_ns: u64,
+        process: u64,
+        request: &StoreRequest,
+        node: &str,
+    ) {
+        let index = self.next_index();
+        match request {
+            StoreRequest::Operation(operation) => {
+                self.push_operation(&operation_line(
+                    index, time_ns, process, operation, node, None,
+                ));
+            }
+            StoreRequest::Transaction(transaction) => {
+                self.push_event(transaction::to_event(
+                    (index, time_ns),
+                    process,
+                    transaction,
+                    node,
+                    None,
+                ));
+            }
+        }
+    }
+
+    pub(super) fn record_completion(
+        &mut self,
+        time_ns: u64,
+        process: u64,
+        request: &StoreRequest,
+        node: &str,
+        (outcome, observed): (&ClientOutcome, &[ObservedValue]),
+    ) {
+        let index = self.next_index();
+        let ending = match outcome {
+            ClientOutcome::Ok(ObservedValue::Nothing) => (0, 0),
+            ClientOutcome::Ok(ObservedValue::Number(number)) => (1, *number),
+            ClientOutcome::Ok(ObservedValue::Foreign(_)) => (2, 0),
+            ClientOutcome::Ok(ObservedValue::List(items)) => {
+                (3, i64::try_from(items.len()).unwrap_or(i64::MAX))
+            }
+            ClientOutcome::Failed(_) => (4, 0),
+            ClientOutcome::Unknown(_) => (5, 0),
+        };
+        self.digest.update(&(time_ns, process, ending));
+        match request {
+            StoreRequest::Operation(operation) => {
+                let completion = Some(outcome);
+                self.push_operation(&operation_line(
+                    index, time_ns, process, operation, node, completion,
+                ));
+            }
+            StoreRequest::Transaction(transaction) => {
+                let (at, completion) = ((index, time_ns), Some((outcome, observed)));
+                self.push_event(transaction::to_event(at, process, transaction, node, completion));
+            }
+        }
+    }
+
+    pub(super) fn record_finding(&mut self, time_ns: u64, finding: &HarnessFinding) {
+        let index = self.next_index();
+        let (f, value) = split_name_and_value(finding);
+        self.push_event(non_client_event(index, time_ns, "harness", f, value));
+    }
+
+    pub(super) fn record_fault_stage(&mut self, time_ns: u64, kind: &str, stage: &FaultStage) {
+        let index = self.next_index();
+        self.push_event(non_client_event(
+            index,
+            time_ns,
+            "nemesis",
+            kind.to_owned(),
+            to_json(stage),
+        ));
+    }
+
+    pub(super) fn finish(self) -> SimRecording {
+        let lines = self.lines.unwrap_or_default();
+        SimRecording {
+            history: match self.parses_lines {
+                true => History::read(&*lines).expect("a history that we wrote can be read"),
+                false => self.builder.finish(),
+            },
+            lines,
+            digest: self.digest.value(),
+        }
+    }
+}

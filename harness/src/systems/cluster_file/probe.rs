@@ -1,0 +1,265 @@
+//! Runs a cluster file's commands and its readiness and leader probes, which are commands or URLs.
+//!
+//! A command costs a process, and the harness polls every few milliseconds. Concurrent and closely
+//! spaced probes therefore share one result.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Seek};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::process::{Output, Stdio};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use squall_nemeses::deadline::AdaptiveDeadline;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use super::format::{CommandVariables, NodeProbe};
+use crate::deadline::with_deadline;
+use crate::sandbox::user;
+use crate::systems::http::{self, HttpError};
+
+/// How long a probe result is reused.
+const CACHE_TTL: Duration = Duration::from_millis(150);
+
+/// Timeout for a readiness probe. An interpreter can take seconds to start on a busy machine, and a
+/// node whose probes all time out would never count as ready.
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for a leader probe; short, because the result goes stale quickly.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A failed command's output is truncated to this many characters.
+const OUTPUT_CHARS_MAX: usize = 200;
+
+/// The result of a readiness or leader probe.
+pub(super) type NodeProbeResult = Result<(), ProbeError>;
+
+/// Why a probe or command did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ProbeError {
+    /// It timed out, so its effect is unknown.
+    TimedOut(String),
+    /// It failed with this message.
+    Failed(String),
+}
+
+impl fmt::Display for ProbeError {
+    fn fmt(&self, text: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ProbeError::TimedOut(why) | ProbeError::Failed(why)) = self;
+        text.write_str(why)
+    }
+}
+
+/// The latest result of a probe and the time at which that probe started.
+type CachedProbe = Arc<tokio::sync::Mutex<Option<(Instant, NodeProbeResult)>>>;
+
+/// Runs probes against nodes and caches their results briefly.
+#[derive(Default)]
+pub(super) struct NodeProber {
+    /// Results by node and probe text.
+    cache: Mutex<BTreeMap<(String, String), CachedProbe>>,
+}
+
+impl NodeProber {
+    /// Probes `node`, or returns a recent result of the same probe.
+    pub(super) async fn probe(
+        &self,
+        node: &str,
+        probe: &NodeProbe,
+        variables: &CommandVariables,
+        (path, files): (&str, &Path),
+        timeout: Duration,
+    ) -> NodeProbeResult {
+        let text = match probe {
+            NodeProbe::Url(text) | NodeProbe::Command(text) => text.clone(),
+        };
+        let last = Arc::clone(
+            self.cache
+                .lock()
+                .expect("no holder of this lock panics")
+                .entry((node.to_owned(), text))
+                .or_default(),
+        );
+        let mut last = last.lock().await;
+        if let Some((started, result)) =
+            last.as_ref().filter(|(started, _)| started.elapsed() < CACHE_TTL)
+        {
+            let _ = started;
+            return result.clone();
+        }
+        let started = Instant::now();
+        let result = match probe {
+            NodeProbe::Url(url) => probe_url(&variables.expand(url), timeout).await,
+            NodeProbe::Command(command) => {
+                run_command(command, variables, (path, files), timeout).await.map(|_| ())
+            }
+        };
+        *last = Some((started, result.clone()));
+        result
+    }
+}
+
+/// Succeeds if a GET of `url` returns status 200.
+async fn probe_url(url: &str, timeout: Duration) -> NodeProbeResult {
+    let (host, path) = split_url(url).map_err(ProbeError::Failed)?;
+    match http::get(host, path, timeout).await {
+        Ok(response) if response.status == 200 => Ok(()),
+        Ok(response) => {
+            Err(ProbeError::Failed(format!("{url} responded with status {}", response.status)))
+        }
+        Err(HttpError::Io(error)) if error.kind() == ErrorKind::TimedOut => {
+            Err(ProbeError::TimedOut(format!("{url}: {error}")))
+        }
+        Err(error) => Err(ProbeError::Failed(format!("{url}: {error}"))),
+    }
+}
+
+/// Splits a URL such as `http://10.0.0.1:8080/health` into its address and path.
+pub(super) fn split_url(url: &str) -> Result<(SocketAddr, &str), String> {
+    let rest = url.strip_prefix("http://").unwrap_or(url);
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let address = host
+        .parse()
+        .or_else(|_| host.parse::<Ipv4Addr>().map(|address| SocketAddr::from((address, 80))));
+    let address =
+        address.map_err(|_| format!("invalid URL `{url}`: expected `http://$IP:PORT/PATH`"))?;
+    Ok((address, if path.is_empty() { "/" } else { path }))
+}
+
+/// Runs a shell command in the clients' namespace as the user `node`, and returns its stdout.
+///
+/// # Errors
+/// If the command fails or times out.
+pub(super) async fn run_command(
+    command: &str,
+    variables: &CommandVariables,
+    (path, files): (&str, &Path),
+    timeout: Duration,
+) -> Result<String, ProbeError> {
+    let mut shell = shell_command(command, variables, (path, files));
+    shell.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let child = shell.spawn().map_err(spawn_error)?;
+    let group = child.id();
+    let limit = AdaptiveDeadline::for_processes(timeout, group);
+    let ended = with_deadline(&limit, child.wait_with_output()).await;
+    // Kill leftover background processes, which would keep the pipes open.
+    user::kill_group(group);
+    interpret_output(command, timeout, ended)
+}
+
+/// Shell prefix that kills the command's process group if stdin reaches EOF without a line, which
+/// happens when Squall dies.
+const WATCHDOG_PREFIX: &str =
+    "exec 3<&0 </dev/null; ( (read -r _ <&3 || kill -KILL 0) >/dev/null 2>&1 & ); exec 3<&-; ";
+
+/// Runs a shell command that changes the cluster. It is killed on a timeout or if Squall dies. Once
+/// it has exited, its background processes are left running, as they may be servers.
+///
+/// # Errors
+/// The same as for [`run_command`].
+pub(super) async fn run_action(
+    command: &str,
+    variables: &CommandVariables,
+    paths: (&str, &Path),
+    timeout: Duration,
+) -> Result<String, ProbeError> {
+    // Capture output in a memfd, because a background server would keep a pipe open.
+    let log = memfd_create("said", MemfdFlags::CLOEXEC).map_err(|error| spawn_error(error.into()));
+    let mut log = File::from(log?);
+    let share = || log.try_clone().map_err(spawn_error);
+    let mut shell = shell_command(&format!("{WATCHDOG_PREFIX}{command}"), variables, paths);
+    shell.stdin(Stdio::piped()).stdout(share()?).stderr(share()?);
+    let mut child = shell.spawn().map_err(spawn_error)?;
+    let (group, watchdog) = (child.id(), child.stdin.take());
+    let ended = with_deadline(&AdaptiveDeadline::for_processes(timeout, group), child.wait()).await;
+    match watchdog.filter(|_| ended.is_some()) {
+        // Release the watchdog. A write error means that it has already exited.
+        Some(mut watchdog) => drop(watchdog.write_all(b"\n").await),
+        None => user::kill_group(group),
+    }
+    let mut stderr = Vec::new();
+    // If the output cannot be read, the exit status is enough.
+    let _ = log.rewind().and_then(|()| log.read_to_end(&mut stderr));
+    let output = |status| Output { status, stdout: Vec::new(), stderr };
+    interpret_output(command, timeout, ended.map(|status| status.map(output)))
+}
+
+fn shell_command(
+    line: &str,
+    variables: &CommandVariables,
+    (path, files): (&str, &Path),
+) -> Command {
+    let mut shell = Command::from(user::shell(line));
+    shell.env_clear().envs(variables.environment(path)).current_dir(files);
+    shell.process_group(0).kill_on_drop(true);
+    shell
+}
+
+fn spawn_error(error: io::Error) -> ProbeError {
+    ProbeError::Failed(format!("cannot start a shell: {error}"))
+}
+
+/// Returns the last line that mentions an error, or else the last line. Details and hints often
+/// follow the error itself.
+fn find_error_line(output: &str) -> Option<&str> {
+    let names_error = |line: &&str| line.to_ascii_lowercase().contains("error");
+    output.lines().rfind(names_error).or_else(|| output.lines().last())
+}
+
+/// Returns a command's stdout or the reason it failed. `ended` is `None` after a timeout.
+fn interpret_output(
+    command: &str,
+    timeout: Duration,
+    ended: Option<io::Result<Output>>,
+) -> Result<String, ProbeError> {
+    let late = || {
+        format!(
+            "the command `{}` did not finish within {} s",
+            abbreviate_command(command),
+            timeout.as_secs()
+        )
+    };
+    let output = ended.ok_or_else(|| ProbeError::TimedOut(late()))?;
+    let output = output
+        .map_err(|error| ProbeError::TimedOut(format!("cannot wait for a shell: {error}")))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let message = [&output.stderr, &output.stdout]
+        .map(|bytes| String::from_utf8_lossy(bytes).trim().to_owned());
+    let message = message.iter().find_map(|message| find_error_line(message)).unwrap_or_default();
+    let message: String = message.chars().take(OUTPUT_CHARS_MAX).collect();
+    let colon = if message.is_empty() { "" } else { ": " };
+    Err(ProbeError::Failed(format!(
+        "the command `{}` failed with {}{colon}{message}",
+        abbreviate_command(command),
+        output.status
+    )))
+}
+
+fn abbreviate_command(command: &str) -> String {
+    let line = command.trim().lines().next().unwrap_or_default();
+    if line.chars().count() > 60 {
+        line.chars().take(60).chain(['…']).collect()
+    } else {
+        line.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_an_address_and_a_path() {
+        let address = "10.0.0.1:2379".parse().unwrap();
+        assert_eq!(split_url("http://10.0.0.1:2379/health"), Ok((address, "/health")));
+        assert_eq!(split_url("http://10.0.0.1:2379"), Ok((address, "/")));
+        assert!(split_url("http://db/health").unwrap_err().contains("$IP"));
+    }
+}

@@ -1,0 +1,244 @@
+//! Makes sure that a cluster file's commands start the program under test.
+//!
+//! The program that the user names must be the one that runs. A command therefore either uses
+//! `$PROGRAM` or begins with the program's bare file name, which is replaced by `$PROGRAM`. `PATH`
+//! is not trusted, because it may hold another program of the same name.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use super::super::find_program;
+use super::{ClusterFile, ClusterFileSettings};
+use crate::download;
+use crate::image::CachedImage;
+
+/// Name of the variable that holds the path of the program under test.
+pub(super) const PROGRAM: &str = "PROGRAM";
+
+/// Returns the byte range of a shell line's command name, skipping `exec` and `NAME=value`.
+fn command_name_range(line: &str) -> std::ops::Range<usize> {
+    let is_setting = |word: &str| {
+        word.split_once('=').is_some_and(|(name, value)| {
+            let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
+            !name.is_empty() && name.chars().all(is_name) && !value.contains(['\'', '"', '$'])
+        })
+    };
+    let mut begin = 0;
+    loop {
+        begin += line[begin..].len() - line[begin..].trim_start().len();
+        let ends = |c: char| c.is_whitespace() || "();&|<>".contains(c);
+        let end = line[begin..].find(ends).map_or(line.len(), |length| begin + length);
+        let word = &line[begin..end];
+        if end == line.len() || !(word == "exec" || is_setting(word)) {
+            return begin..end;
+        }
+        begin = end;
+    }
+}
+
+/// Returns the words of a shell line that could be program names.
+fn candidate_programs(line: &str) -> impl Iterator<Item = &str> {
+    let ends = |c: char| c.is_whitespace() || "'\"();&|<>`$=".contains(c);
+    line.split(ends).filter(|word| !word.is_empty() && !word.starts_with('-'))
+}
+
+/// Returns whether a shell line uses `$PROGRAM`, in any form such as `${PROGRAM:-other}`.
+fn uses_program_variable(line: &str) -> bool {
+    line.match_indices('$').any(|(at, _)| {
+        let after = &line[at + 1..];
+        let after = after.strip_prefix('{').unwrap_or(after);
+        let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        after.strip_prefix(PROGRAM).is_some_and(|rest| !rest.starts_with(is_name))
+    })
+}
+
+/// Replaces the line's command name by `"$PROGRAM"` if it is the bare file name of `program`.
+fn substitute_program(line: &str, program: &Path) -> String {
+    let range = command_name_range(line);
+    if program.file_name().is_some_and(|name| name == &line[range.clone()]) {
+        format!("{}\"${PROGRAM}\"{}", &line[..range.start], &line[range.end..])
+    } else {
+        line.to_owned()
+    }
+}
+
+impl ClusterFileSettings {
+    /// Checks that the nodes would really run `program`.
+    ///
+    /// # Errors
+    /// A message that says how to change the cluster file.
+    pub(crate) fn check_runs_program(&self, program: &Path) -> Result<(), String> {
+        let is_image = CachedImage::from_dir(program).is_some();
+        match &self.cluster.image {
+            Some(_) if is_image => return Ok(()),
+            Some(_) => {
+                return Err(format!(
+                    "the nodes run from a container image, but {} is not an image; specify an \
+                     image name such as `mystore:dev`, or an archive from `docker save`",
+                    program.display()
+                ));
+            }
+            None if is_image => {
+                return Err(format!(
+                    "{}.toml does not run its nodes from a container image; add `image = \"…\"` \
+                     to that file",
+                    self.name
+                ));
+            }
+            None => {}
+        }
+        let run = &self.cluster.run;
+        if uses_program_variable(&substitute_program(run, program)) {
+            return Ok(());
+        }
+        // A downloaded release's programs take precedence over all others.
+        let name = program.file_name().and_then(OsStr::to_str);
+        if download::is_in_release_cache(program)
+            && candidate_programs(run).any(|word| Some(word) == name)
+        {
+            return Ok(());
+        }
+        let shown = program.display();
+        let range = command_name_range(run);
+        let rest = match run[range.end..].trim_start().split_once(char::is_whitespace) {
+            // An interpreter followed by a script: replace the script, not the interpreter.
+            Some((script, rest)) if script.contains('.') && !script.starts_with('-') => {
+                format!("{} $PROGRAM {rest}", &run[range])
+            }
+            _ => format!("$PROGRAM{}", &run[range.end..]),
+        };
+        Err(format!(
+            "cannot test {shown}, because the `run` command in {}.toml does not start that \
+             program; change the command to `run = \"{}\"`",
+            self.name,
+            rest.trim_end().replace('\\', "\\\\").replace('"', "\\\"")
+        ))
+    }
+
+    /// Returns file names that the node program may have in a release, most likely first.
+    pub(super) fn node_program_names(&self) -> Vec<String> {
+        let ClusterFile { program, run, version, .. } = &self.cluster;
+        let own = program.as_deref().and_then(|path| Path::new(path).file_name()?.to_str());
+        let lines = [Some(run), version.as_ref()];
+        let words = lines.into_iter().flatten().flat_map(|line| candidate_programs(line));
+        own.into_iter().chain(words.filter(|word| !word.contains('/'))).map(str::to_owned).collect()
+    }
+
+    /// Returns the default for `$PROGRAM`: the cluster file's `program`, if it has one.
+    ///
+    /// # Errors
+    /// If `run` needs a program but the file names none, or the program is not found.
+    pub(super) fn configured_program(&self) -> Result<Option<PathBuf>, String> {
+        let Some(named) = &self.cluster.program else {
+            let line = &self.cluster.run;
+            return if uses_program_variable(line) && !line.contains("${PROGRAM:") {
+                Err("`run` uses `$PROGRAM`, but no program is specified; pass `--program PATH`, \
+                     or add `program = \"PATH\"` to the cluster file"
+                    .into())
+            } else {
+                Ok(None)
+            };
+        };
+        let beside = self.files.join(named);
+        let found = if beside.is_file() { Some(beside) } else { find_program(named) };
+        found.map(Some).ok_or_else(|| {
+            format!(
+                "`program` is `{named}`, which was not found in {} or in PATH",
+                self.files.display()
+            )
+        })
+    }
+}
+
+impl ClusterFile {
+    /// Rewrites each command that starts with the bare name of `program` to use `$PROGRAM`.
+    pub(super) fn with_program(mut self, program: &Path) -> ClusterFile {
+        let ClusterFile {
+            run,
+            client,
+            init,
+            setup,
+            ready,
+            leader,
+            members,
+            join,
+            leave,
+            version,
+            ..
+        } = &mut self;
+        let others = [client, init, setup, ready, leader, members, join, leave, version];
+        for line in std::iter::once(run).chain(others.into_iter().flatten()) {
+            *line = substitute_program(line, program);
+        }
+        self
+    }
+
+    /// Checks that the `run` command starts the file's `program`.
+    pub(super) fn check_program(&self) -> Result<(), String> {
+        match &self.program {
+            Some(program)
+                if !uses_program_variable(&substitute_program(&self.run, Path::new(program))) =>
+            {
+                Err(format!("`program` is `{program}`, but `run` does not use `$PROGRAM`"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_starts_the_named_file_and_no_other_of_its_name() {
+        let started = |line: &str| substitute_program(line, Path::new("/v3/my-store"));
+        assert_eq!(started("my-store --port 1"), "\"$PROGRAM\" --port 1");
+        assert_eq!(started(" exec A=1 my-store"), " exec A=1 \"$PROGRAM\"");
+        assert_eq!(started("my-store>log"), "\"$PROGRAM\">log");
+        for other in ["my-store-3.0 x", "/old/my-store", "sh -c my-store", "echo my-store", ""] {
+            assert_eq!(started(other), other);
+        }
+    }
+
+    #[test]
+    fn the_variable_is_found_and_longer_names_are_not_it() {
+        for line in ["$PROGRAM", "x ${PROGRAM} y", "\"$PROGRAM\" --a", "${PROGRAM:-store}"] {
+            assert!(uses_program_variable(line), "{line}");
+        }
+        for line in ["$PROGRAMS", "PROGRAM", "$PROGRAM_2", "$ PROGRAM"] {
+            assert!(!uses_program_variable(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_program_that_would_not_run_is_refused_with_the_line_to_write() {
+        let refusal = |run: &str, program: &str| {
+            let text = format!("port = 1\nrun = '{run}'\nclient = 'c'\n");
+            let settings =
+                ClusterFileSettings::read(Path::new("/db/store.toml"), &text, 3).unwrap();
+            settings.check_runs_program(Path::new(program)).expect_err("it does not run it")
+        };
+        let other = refusal("mystore --ip $IP", "/v3/mystore-3.0");
+        assert!(other.ends_with("change the command to `run = \"$PROGRAM --ip $IP\"`"), "{other}");
+        let script = refusal("python3 $FILES/store.py $IP", "/v1/mystore");
+        assert!(
+            script.ends_with("change the command to `run = \"python3 $PROGRAM $IP\"`"),
+            "{script}"
+        );
+    }
+
+    #[test]
+    fn a_release_is_searched_for_the_program_that_the_file_starts() {
+        let names = |text: &str| {
+            ClusterFileSettings::read(Path::new("/db/store.toml"), text, 1)
+                .unwrap()
+                .node_program_names()
+        };
+        let template = names(include_str!("../templates/postgres.toml"));
+        assert!(template.contains(&"postgres".to_owned()), "{template:?}");
+        let own =
+            "port = 1\nclient = 'c'\nprogram = '/opt/mydb'\nrun = 'exec $PROGRAM --data /x'\n";
+        assert_eq!(names(own)[0], "mydb");
+    }
+}

@@ -1,0 +1,83 @@
+//! Parses a client program's response to an operation.
+
+use serde_json::{Map, Value};
+
+/// A client program's response to an operation.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum ProgramResponse {
+    /// The operation took effect and returned this value.
+    Ok(Value),
+    /// A compare-and-set found this value instead of the expected one and changed nothing.
+    Differs(Value),
+    /// The operation definitely did not take effect.
+    Failed(String),
+    /// The operation may or may not have taken effect.
+    Unknown(String),
+}
+
+impl ProgramResponse {
+    /// Parses a response line. The flag is set if the program asks to be kept running despite an
+    /// unknown outcome.
+    pub(super) fn parse(line: &str) -> Result<(ProgramResponse, bool), String> {
+        let short: String = line.chars().take(80).collect();
+        let mut object: Map<String, Value> = serde_json::from_str(line).map_err(|_| {
+            format!(
+                "the response is not a JSON object: `{short}`; write logs to standard error, not \
+                 to standard output"
+            )
+        })?;
+        let text = |value: Value| match value {
+            Value::String(text) => text,
+            other => other.to_string(),
+        };
+        let keep = object.contains_key("unknown") && object.remove("keep") == Some(true.into());
+        let mut fields = object.into_iter();
+        if let (Some((name, value)), None) = (fields.next(), fields.next()) {
+            let response = match name.as_str() {
+                "ok" => Some(ProgramResponse::Ok(value)),
+                "differs" => Some(ProgramResponse::Differs(value)),
+                "failed" => Some(ProgramResponse::Failed(text(value))),
+                "unknown" => Some(ProgramResponse::Unknown(text(value))),
+                _ => None,
+            };
+            if let Some(response) = response {
+                return Ok((response, keep));
+            }
+        }
+        Err(format!(
+            "the response `{short}` must have exactly one of the fields `ok`, `differs`, `failed` \
+             and `unknown`"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_response_has_exactly_one_of_four_fields() {
+        let unknown = || ProgramResponse::Unknown("reset".into());
+        for (line, response, keep) in [
+            (r#"{"ok": 17}"#, ProgramResponse::Ok(json!(17)), false),
+            (r#"{"unknown": "reset"}"#, unknown(), false),
+            (r#"{"unknown": "reset", "keep": true}"#, unknown(), true),
+            (r#"{"unknown": "reset", "keep": false}"#, unknown(), false),
+            (r#"{"failed": {"a":1}}"#, ProgramResponse::Failed("{\"a\":1}".into()), false),
+        ] {
+            assert_eq!(ProgramResponse::parse(line), Ok((response, keep)));
+        }
+        for (line, expected) in [
+            ("connecting…", "write logs to standard error"),
+            ("17", "write logs to standard error"),
+            ("{}", "must have exactly one of"),
+            (r#"{"ok": 1, "failed": "x"}"#, "must have exactly one of"),
+            (r#"{"error": "x"}"#, "must have exactly one of"),
+        ] {
+            let error = ProgramResponse::parse(line).expect_err("this is not an answer");
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Tests the download of published releases and the demos that use them. A mock package manager
+//! replaces the real ones, so the tests need no network.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use crate::common::{CapturedOutput, Squall, exit_code, wait_for_output};
+
+/// A mock `micromamba` that installs a release and logs the call. Its last two arguments are the
+/// target directory and the package.
+const WORKING_INSTALLER: &str = r#"
+mkdir -p "$7/bin" && cd "$7/bin"
+printf '#!/bin/sh\necho etcd Version: %s\n' "${8#*=}" > etcd && chmod +x etcd
+echo "$8" >> "$CALLS"
+"#;
+
+/// Runs Squall with a private cache, and with the script `micromamba` first in `PATH`.
+fn run_with_installer(squall: &Squall, micromamba: &str, args: &[&str]) -> CapturedOutput {
+    wait_for_output(spawn_with_installer(squall, micromamba, args, &[]))
+}
+
+fn spawn_with_installer(
+    squall: &Squall,
+    micromamba: &str,
+    args: &[&str],
+    extra_env: &[(&str, &str)],
+) -> std::process::Child {
+    let programs = squall.dir().join("programs");
+    fs::create_dir_all(&programs).expect("a folder");
+    let file = programs.join("micromamba");
+    fs::write(&file, format!("#!/bin/sh\n{micromamba}")).expect("a script");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).expect("a script that runs");
+    let path = format!("{}:/usr/bin:/bin", programs.display());
+    let inside = |name: &str| squall.dir().join(name).display().to_string();
+    let (cache, calls) = (inside("cache"), inside("calls"));
+    let own = [("PATH", &*path), ("SQUALL_CACHE", &cache), ("CALLS", &calls)];
+    squall.spawn_with_env(args, &[&own[..], extra_env].concat())
+}
+
+fn count_installer_calls(squall: &Squall) -> usize {
+    fs::read_to_string(squall.dir().join("calls")).unwrap_or_default().lines().count()
+}
+
+/// Writes a gate file and returns the arguments for a dry run, which fetches the release but starts
+/// no cluster.
+fn write_gate(squall: &Squall) -> [&'static str; 5] {
+    let gate = "squall_gate = 1\n[[check]]\nname = \"x\"\nrun = \"etcd\"\n";
+    fs::write(squall.dir().join("gate.toml"), gate).expect("a file");
+    ["gate", "gate.toml", "--dry-run", "--program", "conda:etcd=3.4.3"]
+}
+
+#[test]
+fn a_release_is_fetched_once_and_its_command_is_printed() {
+    let squall = Squall::new();
+    let args = write_gate(&squall);
+    let first = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    assert_eq!(exit_code(&first), 0, "{}", first.text());
+    assert!(first.text().contains("micromamba create --yes"), "{}", first.text());
+    assert!(first.stdout.contains("/bin/etcd"), "{}", first.text());
+    let second = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    assert_eq!((exit_code(&second), count_installer_calls(&squall)), (0, 1), "{}", second.text());
+    assert!(!second.text().contains("micromamba"), "{}", second.text());
+}
+
+#[test]
+fn a_failed_download_is_reported_with_its_cause() {
+    let squall = Squall::new();
+    let args = write_gate(&squall);
+    for (script, cause) in [
+        ("echo 'error libmamba Could not resolve host: conda.anaconda.org'; exit 1", "the network"),
+        (
+            "echo '└─ etcd =3.4.3 * does not exist (perhaps a typo)' >&2; exit 1",
+            "does not have this release",
+        ),
+        ("echo 'write: No space left on device'; exit 1", "is full"),
+        ("echo 'out of luck'; exit 1", "`micromamba` failed: out of luck"),
+        ("mkdir -p $7/bin; touch $7/bin/other; chmod +x $7/bin/other", "does not contain `etcd`"),
+    ] {
+        let output = run_with_installer(&squall, script, &args);
+        assert_eq!(exit_code(&output), 254, "{}", output.text());
+        assert!(output.stderr.contains(cause), "{cause}: {}", output.text());
+        assert!(output.stderr.contains("hint: ") || cause.contains("failed"), "{}", output.text());
+        let _ = fs::remove_dir_all(squall.dir().join("cache"));
+    }
+}
+
+#[test]
+fn a_release_that_was_cut_short_is_fetched_again() {
+    let squall = Squall::new();
+    let args = write_gate(&squall);
+    let half = format!("{WORKING_INSTALLER}\necho half > half; exec sleep 60");
+    let mut child = spawn_with_installer(&squall, &half, &args, &[]);
+    squall.wait_for("half a release", || count_installer_calls(&squall) == 1);
+    child.kill().expect("it runs");
+    child.wait().expect("it can be awaited");
+    squall.wait_for("its package manager to end", || {
+        !squall.processes().iter().any(|process| process.contains("sleep"))
+    });
+    let output = run_with_installer(&squall, WORKING_INSTALLER, &args);
+    assert_eq!((exit_code(&output), count_installer_calls(&squall)), (0, 2), "{}", output.text());
+    let halves = list_files(&squall.dir().join("cache"));
+    assert!(!halves.iter().any(|file| file.ends_with("half")), "{halves:?}");
+}
+
+fn list_files(dir: &std::path::Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let below = |path: std::path::PathBuf| match path.is_dir() {
+        true => list_files(&path),
+        false => vec![path.display().to_string()],
+    };
+    entries.flat_map(below).collect()
+}
+
+#[test]
+fn a_release_that_does_not_fit_is_stopped() {
+    let squall = Squall::new();
+    let args = write_gate(&squall);
+    let large = "mkdir -p $7; while :; do head -c 200000000 /dev/zero >> $7/data; sleep 0.3; done";
+    let child = spawn_with_installer(&squall, large, &args, &[("SQUALL_CACHE_GB", "1")]);
+    let output = wait_for_output(child);
+    assert_eq!(exit_code(&output), 254, "{}", output.text());
+    assert!(output.stderr.contains("exceed the cache size limit of 1 GB"), "{}", output.text());
+    assert!(output.stderr.contains("SQUALL_CACHE_GB=2"), "{}", output.text());
+}
+
+#[test]
+fn each_demo_shows_its_violation_without_a_network() {
+    let squall = Squall::new();
+    let listed = squall.run(&["demo"]);
+    assert_eq!(exit_code(&listed), 0, "{}", listed.text());
+    let names: Vec<&str> = listed
+        .stdout
+        .lines()
+        .filter(|line| !line.starts_with(' ') && !line.starts_with("to run a demo:"))
+        .filter_map(|line| line.split_whitespace().next())
+        .collect();
+    assert!(names.len() >= 3, "{}", listed.text());
+    for name in names {
+        let offline = "echo 'Could not resolve host'; exit 1";
+        let output = run_with_installer(&squall, offline, &["demo", name, "--recorded"]);
+        assert_eq!(exit_code(&output), 0, "{name}: {}", output.text());
+        for expected in ["INVALID", "not starting a cluster", "published: https://", "known bugs"] {
+            assert!(output.text().contains(expected), "{name}: `{expected}`: {}", output.text());
+        }
+    }
+}
+
+#[test]
+fn a_demo_without_its_release_explains_why_it_checks_a_recording() {
+    let squall = Squall::new();
+    let offline = "echo 'Could not resolve host: conda.anaconda.org'; exit 1";
+    let output = run_with_installer(&squall, offline, &["demo", "postgres-12.3"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    for expected in ["Could not resolve host", "not starting a cluster", "INVALID"] {
+        assert!(output.text().contains(expected), "`{expected}`: {}", output.text());
+    }
+    let unknown = squall.run(&["demo", "postgres-12"]);
+    assert_eq!(exit_code(&unknown), 254, "{}", unknown.text());
+    assert!(unknown.stderr.contains("did you mean `postgres-12.3`?"), "{}", unknown.text());
+}
+
+#[test]
+fn a_user_written_directory_can_be_run_as_a_demo() {
+    let squall = Squall::new();
+    let recorded = squall.run(&["demo", "etcd-3.4.3", "--recorded"]);
+    assert_eq!(exit_code(&recorded), 0, "{}", recorded.text());
+    let dir = squall.dir().join("results/demo-etcd-3.4.3");
+    let own = squall.dir().join("own");
+    fs::create_dir(&own).expect("a folder");
+    fs::copy(dir.join("found.jsonl"), own.join("found.jsonl")).expect("a copy");
+    let write = |text: &str| fs::write(own.join("gate.toml"), text).expect("a file");
+    let check = "[[check]]\nname = \"x\"\nrun = \"etcd\"\nprogram = \"conda:etcd=3.4.3\"\nexpect = \"invalid\"\n";
+    write(&format!("squall_gate = 1\n{check}"));
+    let plain = squall.run(&["demo", "own"]);
+    assert_eq!(exit_code(&plain), 254, "{}", plain.text());
+    assert!(
+        plain.stderr.contains("the `[demo]` table, which describes the demo, is missing"),
+        "{}",
+        plain.text()
+    );
+    let demo = "[demo]\nabout = \"Mine\"\nsource = \"here\"\ntakes = \"1 minute\"\nrecorded = \"found.jsonl\"\n";
+    write(&format!("squall_gate = 1\n{demo}{check}"));
+    let offline = "echo 'Could not resolve host'; exit 1";
+    let output = run_with_installer(&squall, offline, &["demo", "own"]);
+    assert_eq!(exit_code(&output), 0, "{}", output.text());
+    assert!(
+        output.stdout.contains("Mine") && output.stdout.contains("published: here"),
+        "{}",
+        output.text()
+    );
+}

@@ -1,0 +1,246 @@
+//! Detects clock reads that bypass the redirect by briefly tracing a node's system calls.
+//!
+//! As with `strace -f`, every thread is seized and stops at each system call, which slows the node
+//! but changes nothing else. Calls made by the vDSO itself do not count: they are its fallback, and
+//! the redirect still adjusts their result. Reads of the CPU's counter (`rdtsc`) make no system
+//! call and go undetected.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::sys::ptrace::{self, Options};
+use nix::sys::signal::Signal;
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+
+use super::follow::{EVENT_STOP, ignore_esrch, is_stop_signal};
+use super::raw;
+use super::vdso::find_mapping;
+use crate::clock::ClockBypasses;
+use crate::process_table::namespace_pids;
+use crate::{Error, Result};
+
+/// Sleep when no thread has stopped; short compared with a node's round-trip time.
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
+/// Time for threads to stop so that they can be detached. The kernel detaches any others when the
+/// tracing thread exits.
+const DETACH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Traces the node whose init process is `init_pid` for `window` and counts wall-clock system
+/// calls, then counts its processes that do not map `page`. The caller should make the node read
+/// its clock meanwhile.
+///
+/// # Errors
+/// If the node has no processes, or tracing them is not permitted.
+pub fn count_bypasses(init_pid: u32, page: &Path, window: Duration) -> Result<ClockBypasses> {
+    // Trace from a dedicated thread: it waits only for its own tracees, and its exit detaches them.
+    let mut bypasses = std::thread::scope(|scope| {
+        let watching = scope.spawn(|| ClockSyscallTracer::attach(init_pid)?.run(window));
+        watching.join().unwrap_or_else(|_| {
+            Err(Error::Unusable("the thread that monitors clock system calls panicked".into()))
+        })
+    })?;
+    count_unredirected(init_pid, page, &mut bypasses)?;
+    Ok(bypasses)
+}
+
+/// Counts the node's live processes that do not map the clock page.
+fn count_unredirected(init_pid: u32, page: &Path, bypasses: &mut ClockBypasses) -> Result<()> {
+    let page = fs::metadata(page)
+        .map_err(Error::system(format!("inspect the shared clock file {}", page.display())))?;
+    for pid in namespace_pids(init_pid)? {
+        let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+        // A process that has just exited has no mappings.
+        if !maps.is_empty() && !maps.lines().any(|line| maps_file(line, page.dev(), page.ino())) {
+            bypasses.n_unreached += 1;
+            bypasses.program =
+                program_name(Pid::from_raw(pid.cast_signed())).or(bypasses.program.take());
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a line of `/proc/PID/maps` maps the given file. The format is `start-end rwxp
+/// offset major:minor inode path`, with hexadecimal device numbers.
+fn maps_file(line: &str, device: u64, inode: u64) -> bool {
+    let mut fields = line.split_whitespace().skip(3);
+    let (Some(numbers), Some(found)) = (fields.next(), fields.next()) else {
+        return false;
+    };
+    let expected = format!("{:02x}:{:02x}", rustix::fs::major(device), rustix::fs::minor(device));
+    numbers == expected && found.parse() == Ok(inode)
+}
+
+#[derive(Default)]
+struct ClockSyscallTracer {
+    threads: BTreeSet<i32>,
+    bypasses: ClockBypasses,
+}
+
+impl ClockSyscallTracer {
+    fn attach(init_pid: u32) -> Result<ClockSyscallTracer> {
+        let mut tracer = ClockSyscallTracer::default();
+        // Repeat until no new thread appears; the children of seized threads are traced
+        // automatically.
+        loop {
+            let before = tracer.threads.len();
+            for thread in namespace_pids(init_pid)?.into_iter().flat_map(thread_ids) {
+                tracer.seize(thread)?;
+            }
+            if tracer.threads.len() == before {
+                break;
+            }
+        }
+        if tracer.threads.is_empty() {
+            return Err(Error::Unusable("the node has no process that can be traced".into()));
+        }
+        Ok(tracer)
+    }
+
+    fn seize(&mut self, thread: i32) -> Result<()> {
+        if self.threads.contains(&thread) {
+            return Ok(());
+        }
+        let options = Options::PTRACE_O_TRACESYSGOOD
+            | Options::PTRACE_O_TRACECLONE
+            | Options::PTRACE_O_TRACEFORK
+            | Options::PTRACE_O_TRACEVFORK
+            | Options::PTRACE_O_TRACEEXEC;
+        let pid = Pid::from_raw(thread);
+        match ptrace::seize(pid, options).and_then(|()| ptrace::interrupt(pid)) {
+            Ok(()) => {
+                self.threads.insert(thread);
+                Ok(())
+            }
+            // ESRCH: the thread exited. EPERM: it may be a seized thread's child, and already
+            // traced.
+            Err(Errno::ESRCH) => Ok(()),
+            Err(Errno::EPERM) if is_traced_by_us(thread) => {
+                self.threads.insert(thread);
+                Ok(())
+            }
+            Err(error) => Err(Error::system(format!("trace thread {thread}"))(error)),
+        }
+    }
+
+    fn run(mut self, window: Duration) -> Result<ClockBypasses> {
+        let end = Instant::now() + window;
+        while Instant::now() < end {
+            self.handle_next_stop(|tracer, pid, signal| {
+                tracer.threads.insert(pid.as_raw());
+                ptrace::syscall(pid, signal)
+            })?;
+        }
+        for thread in &self.threads {
+            // Ignore errors: the thread has exited or is already stopped.
+            let _ = ptrace::interrupt(Pid::from_raw(*thread));
+        }
+        let end = Instant::now() + DETACH_TIMEOUT;
+        while !self.threads.is_empty() && Instant::now() < end {
+            self.handle_next_stop(|tracer, pid, signal| {
+                tracer.threads.remove(&pid.as_raw());
+                ptrace::detach(pid, signal)
+            })?;
+        }
+        Ok(self.bypasses)
+    }
+
+    /// Handles at most one ptrace stop, and restarts the thread with `resume`.
+    fn handle_next_stop(
+        &mut self,
+        resume: impl FnOnce(&mut ClockSyscallTracer, Pid, Option<Signal>) -> nix::Result<()>,
+    ) -> Result<()> {
+        let flags = WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD | WaitPidFlag::WNOHANG;
+        let done = match waitpid(None, Some(flags)) {
+            Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD) => {
+                sleep(POLL_INTERVAL);
+                Ok(())
+            }
+            Ok(WaitStatus::PtraceSyscall(pid)) => {
+                self.record_syscall(pid);
+                resume(self, pid, None)
+            }
+            Ok(WaitStatus::PtraceEvent(pid, signal, EVENT_STOP)) if is_stop_signal(signal) => {
+                raw::listen(pid)
+            }
+            Ok(WaitStatus::PtraceEvent(pid, ..)) => resume(self, pid, None),
+            Ok(WaitStatus::Stopped(pid, signal)) => resume(self, pid, Some(signal)),
+            Ok(WaitStatus::Exited(pid, _) | WaitStatus::Signaled(pid, ..)) => {
+                self.threads.remove(&pid.as_raw());
+                Ok(())
+            }
+            Ok(_) => Ok(()),
+            Err(error) => Err(error),
+        };
+        ignore_esrch(done).map_err(Error::system("trace the system calls of a node"))
+    }
+
+    fn record_syscall(&mut self, pid: Pid) {
+        let Ok(registers) = ptrace::getregs(pid) else { return };
+        // Count only syscall-entry stops, where rax is `-ENOSYS`. Clock calls never return that.
+        if registers.rax.cast_signed() != -i64::from(libc::ENOSYS) {
+            return;
+        }
+        self.bypasses.n_calls += 1;
+        let reads_wall_clock = match registers.orig_rax.cast_signed() {
+            libc::SYS_clock_gettime => {
+                [libc::CLOCK_REALTIME, libc::CLOCK_REALTIME_COARSE, libc::CLOCK_TAI]
+                    .contains(&clock_id(registers.rdi))
+            }
+            libc::SYS_gettimeofday | libc::SYS_time => true,
+            _ => false,
+        };
+        if reads_wall_clock && !is_in_vdso(pid, registers.rip) {
+            self.bypasses.n_reads += 1;
+            self.bypasses.program = program_name(pid).or(self.bypasses.program.take());
+        }
+    }
+}
+
+/// Extracts the clock ID from the low 32 bits of a register.
+fn clock_id(register: u64) -> libc::clockid_t {
+    (register & u64::from(u32::MAX)) as libc::clockid_t
+}
+
+fn thread_ids(pid: u32) -> Vec<i32> {
+    let entries = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
+fn is_traced_by_us(thread: i32) -> bool {
+    let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
+    let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:"));
+    let own = fs::read_link("/proc/thread-self").ok();
+    tracer.is_some_and(|tracer| own.is_some_and(|own| own.ends_with(tracer.trim())))
+}
+
+fn is_in_vdso(pid: Pid, address: u64) -> bool {
+    let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default();
+    find_mapping(&maps, "[vdso]").is_some_and(|(first, last)| (first..last).contains(&address))
+}
+
+fn program_name(pid: Pid) -> Option<String> {
+    let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+    Some(name.trim_end().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn knows_the_mapping_of_a_file_by_its_device_and_inode() {
+        let line = "7f2000-7f3000 r--s 00000000 00:1d 4711    /clock/n1 (deleted)";
+        let device = rustix::fs::makedev(0, 0x1d);
+        assert!(maps_file(line, device, 4711));
+        assert!(
+            !maps_file(line, device, 471) && !maps_file(line, rustix::fs::makedev(0, 0x1e), 4711)
+        );
+        assert!(!maps_file("7f2000-7f3000 r--s", device, 4711));
+    }
+}

@@ -1,0 +1,38 @@
+//! Seeded random choice of the unsynced changes that survive a power cut.
+
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::rules::PowerCut;
+
+/// Decides which unsynced changes survive a power cut. After a clean cut, none does.
+pub(super) struct SurvivalRng {
+    torn: Option<(ChaCha8Rng, f64)>,
+}
+
+impl SurvivalRng {
+    pub(super) fn new(cut: PowerCut) -> SurvivalRng {
+        let PowerCut::Torn(seed) = cut else { return SurvivalRng { torn: None } };
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        // Pick a low, medium or high survival rate; most bugs appear at one of the extremes.
+        let survival_rate = [0.1, 0.5, 0.9][rng.random_range(0..3)];
+        SurvivalRng { torn: Some((rng, survival_rate)) }
+    }
+
+    /// Decides whether the next unsynced change survives.
+    pub(super) fn survives(&mut self) -> bool {
+        self.torn.as_mut().is_some_and(|(rng, survival_rate)| rng.random_bool(*survival_rate))
+    }
+
+    /// Returns a random subset of the bit mask `bits`: the sectors that survive.
+    pub(super) fn surviving_bits(&mut self, bits: u8) -> u8 {
+        (0..8)
+            .filter(|bit| bits & 1 << bit != 0 && self.survives())
+            .fold(0, |kept, bit| kept | 1 << bit)
+    }
+
+    /// Chooses how many of `n` ordered changes survive.
+    pub(super) fn surviving_prefix_len(&mut self, n: usize) -> usize {
+        self.torn.as_mut().map_or(0, |(rng, _)| rng.random_range(0..=n))
+    }
+}

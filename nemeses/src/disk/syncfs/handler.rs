@@ -1,0 +1,196 @@
+//! The part of `sync` interception that runs in the disk server: handles the intercepted calls.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use super::paths;
+use crate::disk::core::errno;
+use crate::disk::mount::FS_TYPE;
+use crate::disk::serve::{SharedDiskState, SimulatedDisk};
+use crate::error::{Error, Result};
+use crate::seccomp::{PendingSyscall, SeccompListener};
+
+/// Time to wait for a node's last process to exit after its init. Kernels before 5.9 do not signal
+/// that.
+const LAST_PROCESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The descriptors needed to handle a node's intercepted `sync` and `syncfs` calls.
+pub struct SyncChannels {
+    /// The seccomp listener returned by [`super::intercept_syncs`].
+    pub calls: OwnedFd,
+    /// The peer of the socket passed to [`super::spawn_write_back_thread`].
+    pub init: UnixStream,
+}
+
+impl SimulatedDisk {
+    /// Starts a thread that syncs the whole disk whenever the node calls `sync` or `syncfs`, until
+    /// the node's last process exits. Call this once the mount is being served.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn handle_syncs(&self, channels: SyncChannels) -> Result<()> {
+        self.handle_syscalls(channels, None)
+    }
+
+    /// Handles syncs from a listener made by [`syscalls::intercept`](crate::syscalls::intercept),
+    /// and sends all other calls to `forward`.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn handle_syscalls(
+        &self,
+        channels: SyncChannels,
+        forward: Option<UnixStream>,
+    ) -> Result<()> {
+        let (shared, epoch) = (self.shared(), self.shared().epoch());
+        let thread = std::thread::Builder::new().name("disk-syncs".into()).spawn(move || {
+            SyncCallHandler {
+                shared,
+                epoch,
+                calls: channels.calls.into(),
+                init: channels.init,
+                forward,
+            }
+            .run()
+        });
+        thread.map(drop).map_err(Error::system("start the thread that handles `sync`"))
+    }
+}
+
+struct SyncCallHandler {
+    shared: Arc<SharedDiskState>,
+    /// The disk's power cycle at mount time.
+    epoch: u64,
+    calls: SeccompListener,
+    init: UnixStream,
+    forward: Option<UnixStream>,
+}
+
+impl SyncCallHandler {
+    fn run(mut self) {
+        while self.wait_for_call() {
+            // Receiving fails if the calling thread was killed meanwhile; just wait for the next
+            // call.
+            match self.calls.receive() {
+                Ok(call) if [libc::SYS_sync, libc::SYS_syncfs].contains(&call.number) => {
+                    self.handle_sync(call)
+                }
+                Ok(call) => self.forward(call),
+                Err(_) => {}
+            }
+        }
+        // A dying init closes its files before the kernel kills its descendants. Keep `calls` open
+        // until then, or a blocked `sync` would return and its program could acknowledge a write.
+        let left = Timespec::try_from(LAST_PROCESS_TIMEOUT).expect("some seconds");
+        let _ = poll(&mut [PollFd::new(&self.calls, PollFlags::empty())], Some(&left));
+    }
+
+    /// Blocks until a call is pending; returns `false` once the node's init has exited.
+    fn wait_for_call(&self) -> bool {
+        loop {
+            let mut ends = [
+                PollFd::new(&self.calls, PollFlags::IN),
+                PollFd::new(&self.init, PollFlags::empty()),
+            ];
+            match poll(&mut ends, None) {
+                Err(rustix::io::Errno::INTR) => {}
+                Err(_) => return false,
+                Ok(_) => {
+                    return ends[1].revents().is_empty()
+                        && ends[0].revents().contains(PollFlags::IN);
+                }
+            }
+        }
+    }
+
+    /// Forwards a call to the node's init, with the thread ID translated into the node's PID
+    /// namespace.
+    fn forward(&mut self, call: PendingSyscall) {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", call.thread)).unwrap_or_default();
+        let numbers =
+            status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
+        let thread = numbers.split_whitespace().nth(1).and_then(|number| number.parse().ok());
+        let bytes = PendingSyscall { thread: thread.unwrap_or(call.thread), ..call }.to_bytes();
+        if self.forward.as_mut().is_none_or(|socket| socket.write_all(&bytes).is_err()) {
+            self.calls.pass_to_kernel(&call);
+        }
+    }
+
+    fn handle_sync(&mut self, call: PendingSyscall) {
+        let (can_fail, calls) = (call.number == libc::SYS_syncfs, self.calls.clone());
+        if can_fail && !is_fd_on_disk(call.thread, call.int_argument(0)) {
+            // The descriptor is invalid or belongs to another file system.
+            return calls.pass_to_kernel(&call);
+        }
+        // If the init has exited, the caller is about to be killed too.
+        let Some(written) = self.write_back() else { return };
+        let (shared, epoch) = (Arc::clone(&self.shared), self.epoch);
+        let sync = move || {
+            let synced = written.and_then(|()| shared.sync_filesystem(epoch));
+            // After a power cut, leave the caller blocked until it is killed. `sync` cannot fail,
+            // so any response would imply that the data is durable.
+            if synced.is_ok() || shared.epoch() == epoch {
+                let error = synced.err().filter(|_| can_fail);
+                let number = error.map(|error| error.raw_os_error().unwrap_or(libc::EIO));
+                calls.respond(&call, number.map_or(Ok(0), Err));
+            }
+        };
+        self.shared.schedule_sync(true, None, Box::new(sync));
+    }
+
+    /// Asks the node's init to write back dirty pages; returns `None` if the init has exited.
+    fn write_back(&mut self) -> Option<io::Result<()>> {
+        let (files, mut done) = (self.shared.core().open_files(), [0]);
+        paths::send_paths(&mut self.init, &files).ok()?;
+        self.init.read_exact(&mut done).ok()?;
+        Some(if done == [1] { Ok(()) } else { Err(errno(libc::EIO)) })
+    }
+}
+
+/// Returns whether a process's descriptor is on the simulated disk. It compares mount IDs, because
+/// querying the file would send a request to that disk.
+fn is_fd_on_disk(pid: u32, descriptor: i32) -> bool {
+    let check = || -> io::Result<bool> {
+        let fdinfo = fs::read_to_string(format!("/proc/{pid}/fdinfo/{descriptor}"))?;
+        let field = |name: &str| {
+            let mut lines = fdinfo.lines().filter_map(|line| line.strip_prefix(name));
+            lines.next().map(str::trim).ok_or_else(|| errno(libc::ENOENT))
+        };
+        let flags = i32::from_str_radix(field("flags:")?, 8).map_err(|_| errno(libc::EINVAL))?;
+        let mounts = fs::read_to_string(format!("/proc/{pid}/mountinfo"))?;
+        Ok(flags & libc::O_PATH == 0 && is_simulated_disk(&mounts, field("mnt_id:")?))
+    };
+    // On error, let the kernel handle the call: the process is gone or the descriptor is invalid.
+    check().unwrap_or(false)
+}
+
+/// Returns whether `mountinfo` lists `mount_id` as one of Squall's simulated disks.
+fn is_simulated_disk(mountinfo: &str, mount_id: &str) -> bool {
+    let mount = mountinfo.lines().find(|mount| mount.split(' ').next() == Some(mount_id));
+    mount
+        .and_then(|mount| mount.split_once(" - "))
+        .is_some_and(|(_, kind)| kind.split(' ').next() == Some(FS_TYPE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_is_known_by_the_number_of_its_mount() {
+        let mounts = "36 25 0:31 / /run rw,nosuid shared:5 - tmpfs tmpfs rw\n\
+                      361 25 0:52 / /work/n1/data rw,nosuid - fuse.squall squall rw,user_id=0\n\
+                      3 25 8:1 /a\\040-\\040b / rw - ext4 /dev/sda1 rw\n";
+        assert_eq!(
+            ["361", "36", "3", "61", ""].map(|number| is_simulated_disk(mounts, number)),
+            [true, false, false, false, false]
+        );
+    }
+}

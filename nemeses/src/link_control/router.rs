@@ -1,0 +1,283 @@
+//! Runs the thread that owns the link back end in the router's network namespace.
+//!
+//! Sockets and child processes belong to the namespace of the thread that creates them, so one
+//! dedicated thread enters the namespace and stays there.
+
+use std::collections::BTreeMap;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use super::choose::{SELF_TEST_NODES, open_in_current_namespace};
+use super::shaping::{LinkShaper, Shaping, ShapingCapabilities};
+use super::{
+    AddressCuts, AddressPair, AppliedLinks, BackEnd, InstalledCuts, LinkBackEnd, RouterPort,
+};
+use crate::link_quality::LinkQuality;
+use crate::ordered::Gather;
+use crate::{Error, Result, netns};
+
+/// Timeout for the thread's reply. It exceeds the timeouts of the programs and sockets that the
+/// thread uses, so that their more specific errors come first.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Cuts and degrades the links of a kernel router. Dropping it leaves the cuts in place until the
+/// namespace is destroyed.
+#[derive(Debug)]
+pub struct LinkController {
+    commands: Option<SyncSender<RouterCommand>>,
+    thread: Option<JoinHandle<()>>,
+    back_end: BackEnd,
+    refused: Vec<(BackEnd, String)>,
+    capabilities: Option<ShapingCapabilities>,
+}
+
+/// The qualities of all links that are not healthy.
+type AddressLinks = BTreeMap<AddressPair, LinkQuality>;
+
+enum RouterCommand {
+    EnableShaping(Vec<RouterPort>, Option<Shaping>, u64, SyncSender<Result<ShapingCapabilities>>),
+    Apply(AddressLinks, SyncSender<Result<AppliedLinks>>),
+    ListCuts(SyncSender<Result<InstalledCuts>>),
+}
+
+impl LinkController {
+    /// Opens the back end `choice`, or else the best one that works in the router's namespace. A
+    /// failed back end is removed before the next is tried. For clusters of more than a few nodes,
+    /// use [`LinkController::open_for`].
+    ///
+    /// # Errors
+    /// If no back end works; the message gives the reason for each.
+    pub fn open(
+        router: impl AsFd,
+        choice: Option<BackEnd>,
+        program_dirs: &[PathBuf],
+    ) -> Result<LinkController> {
+        LinkController::open_for(SELF_TEST_NODES, router, choice, program_dirs)
+    }
+
+    /// Like [`LinkController::open`], but requires a back end that can cut all links between
+    /// `n_nodes` nodes at once. The socket buffer limits the size of an atomic nf_tables change:
+    /// `iptables-nft-restore` 1.8.9 fails at 800 links, whereas direct netlink handles 9900.
+    ///
+    /// # Errors
+    /// If no back end works; the message gives the reason for each.
+    pub fn open_for(
+        n_nodes: u8,
+        router: impl AsFd,
+        choice: Option<BackEnd>,
+        program_dirs: &[PathBuf],
+    ) -> Result<LinkController> {
+        let mut refused = Vec::new();
+        let candidates = choice.map_or(BackEnd::OF_ROUTER.to_vec(), |choice| vec![choice]);
+        for back_end in candidates {
+            match LinkController::start(router.as_fd(), back_end, program_dirs, n_nodes) {
+                Ok(mut links) => {
+                    links.refused = refused;
+                    return Ok(links);
+                }
+                Err(error) => refused.push((back_end, error.to_string())),
+            }
+        }
+        let reasons: Vec<String> =
+            refused.iter().map(|(back_end, reason)| format!("{back_end}: {reason}")).collect();
+        Err(Error::Unusable(format!(
+            "none of the methods for cutting links works on this machine: {}",
+            reasons.join("; ")
+        )))
+    }
+
+    /// Starts the router thread, which opens and self-tests `back_end`.
+    pub(super) fn start(
+        router: BorrowedFd<'_>,
+        back_end: BackEnd,
+        program_dirs: &[PathBuf],
+        n_nodes: u8,
+    ) -> Result<LinkController> {
+        let router = router
+            .try_clone_to_owned()
+            .map_err(Error::system("keep the router's network namespace open"))?;
+        let program_dirs = program_dirs.to_vec();
+        let (commands, inbox) = sync_channel(1);
+        let (opened, outcome) = sync_channel(1);
+        let work = move || match netns::enter(&router)
+            .and_then(|()| open_in_current_namespace(back_end, &program_dirs, n_nodes))
+        {
+            Ok(links) => {
+                if opened.send(Ok(())).is_ok() {
+                    serve_commands(back_end, links, &inbox);
+                }
+            }
+            // Ignore send errors: the caller may have timed out.
+            Err(error) => drop(opened.send(Err(error))),
+        };
+        let thread = thread::Builder::new()
+            .name("router".into())
+            .spawn(work)
+            .map_err(Error::system("start the router's thread"))?;
+        let links = LinkController {
+            commands: Some(commands),
+            thread: Some(thread),
+            back_end,
+            refused: Vec::new(),
+            capabilities: None,
+        };
+        await_reply(&outcome, "setting up the router's links").map(|()| links)
+    }
+
+    /// Returns the back end in use.
+    #[must_use]
+    pub fn back_end(&self) -> BackEnd {
+        self.back_end
+    }
+
+    /// Returns the preferred back ends that do not work on this host, each with the reason.
+    #[must_use]
+    pub fn refused(&self) -> &[(BackEnd, String)] {
+        &self.refused
+    }
+
+    /// Enables link faults other than cuts, using `choice` or else netem or its emulation. `seed`
+    /// drives the random decisions of the emulation.
+    ///
+    /// # Errors
+    /// If the chosen mechanism does not work on this host, or an interface is missing.
+    pub fn enable_shaping(
+        &mut self,
+        ports: &[RouterPort],
+        choice: Option<Shaping>,
+        seed: u64,
+    ) -> Result<&ShapingCapabilities> {
+        let (reply, outcome) = sync_channel(1);
+        self.send(RouterCommand::EnableShaping(ports.to_vec(), choice, seed, reply))?;
+        let abilities = await_reply(&outcome, "setting up link faults")?;
+        Ok(self.capabilities.insert(abilities))
+    }
+
+    /// Returns the supported link faults other than cuts, or `None` before
+    /// [`LinkController::enable_shaping`].
+    #[must_use]
+    pub fn abilities(&self) -> Option<&ShapingCapabilities> {
+        self.capabilities.as_ref()
+    }
+
+    /// Atomically replaces all cuts with `cuts`.
+    ///
+    /// # Errors
+    /// If the back end fails, which leaves the cuts unchanged, or times out.
+    pub fn apply(&self, cuts: &AddressCuts) -> Result<AppliedLinks> {
+        self.apply_links(cuts.iter().map(|pair| (*pair, LinkQuality::cut())).gather())
+    }
+
+    /// Replaces the qualities of all links; unlisted links become healthy. Cuts and filter rules
+    /// change atomically, and qdiscs in steps of a few microseconds.
+    ///
+    /// # Errors
+    /// If a quality is unsupported, or the back end fails or times out.
+    pub fn apply_links(&self, links: BTreeMap<AddressPair, LinkQuality>) -> Result<AppliedLinks> {
+        let (reply, outcome) = sync_channel(1);
+        self.send(RouterCommand::Apply(links, reply))?;
+        await_reply(&outcome, "reconfiguring the router's links")
+    }
+
+    /// Reads from the kernel the installed cuts and how many packets each has dropped.
+    ///
+    /// # Errors
+    /// If the back end fails or times out.
+    pub fn installed_cuts(&self) -> Result<InstalledCuts> {
+        let (reply, outcome) = sync_channel(1);
+        self.send(RouterCommand::ListCuts(reply))?;
+        await_reply(&outcome, "listing the links that the router has cut")
+    }
+
+    fn send(&self, command: RouterCommand) -> Result<()> {
+        let commands = self.commands.as_ref().expect("the channel is closed by drop alone");
+        // Callers wait for their reply, so the channel is full only while a command that exceeded
+        // `REPLY_TIMEOUT` is still running.
+        commands
+            .try_send(command)
+            .map_err(|_| Error::Unusable("the router's thread is stuck or has died".into()))
+    }
+}
+
+impl Drop for LinkController {
+    fn drop(&mut self) {
+        self.commands = None;
+        if let Some(thread) = self.thread.take() {
+            // The join ends, because all of the thread's operations have timeouts. A panic was
+            // already reported to the caller.
+            let _ = thread.join();
+        }
+    }
+}
+
+fn serve_commands(
+    name: BackEnd,
+    mut filter: Box<dyn LinkBackEnd>,
+    inbox: &Receiver<RouterCommand>,
+) {
+    let mut shaped: Option<(LinkShaper, u64)> = None;
+    while let Ok(command) = inbox.recv() {
+        match command {
+            RouterCommand::EnableShaping(ports, choice, seed, reply) => {
+                let opened = LinkShaper::open(&ports, choice, seed, filter.as_mut());
+                let abilities =
+                    opened.map(|opened| shaped.insert((opened, seed)).0.capabilities.clone());
+                drop(reply.send(abilities));
+            }
+            RouterCommand::Apply(links, reply) => {
+                let start = Instant::now();
+                let outcome = apply_qualities(
+                    shaped.as_mut().map(|(shaped, _)| shaped),
+                    &links,
+                    filter.as_mut(),
+                );
+                let shaping = shaped.as_ref().map(|(shaped, _)| shaped.capabilities.shaping);
+                let seed = shaped.as_ref().map(|(_, seed)| *seed);
+                let n_cuts = links.values().filter(|quality| quality.cut).count();
+                let applied = |()| AppliedLinks {
+                    back_end: name,
+                    shaping,
+                    n_cuts,
+                    n_bad: links.len() - n_cuts,
+                    n_reset: 0,
+                    // Netem uses the kernel's RNG, so the seed does not apply.
+                    seed: seed.filter(|_| shaping == Some(Shaping::Emulated)),
+                    duration_us: u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX),
+                };
+                drop(reply.send(outcome.map(applied)));
+            }
+            RouterCommand::ListCuts(reply) => drop(reply.send(filter.installed_cuts())),
+        }
+    }
+}
+
+fn apply_qualities(
+    shaped: Option<&mut LinkShaper>,
+    links: &AddressLinks,
+    filter: &mut dyn LinkBackEnd,
+) -> Result<()> {
+    if let Some(shaped) = shaped {
+        return shaped.apply(links, filter);
+    }
+    if let Some(((from, to), _)) = links.iter().find(|(_, quality)| !quality.is_plain_cut()) {
+        return Err(Error::Unusable(format!(
+            "this machine can cut the link from {from} to {to} but cannot degrade it"
+        )));
+    }
+    filter.apply(&links.keys().copied().gather())
+}
+
+fn await_reply<T>(receiver: &Receiver<Result<T>>, action: &str) -> Result<T> {
+    match receiver.recv_timeout(REPLY_TIMEOUT) {
+        Ok(receiver) => receiver,
+        Err(RecvTimeoutError::Timeout) => {
+            Err(Error::Late { what: action.into(), limit_ms: REPLY_TIMEOUT.as_millis() as u64 })
+        }
+        Err(RecvTimeoutError::Disconnected) => {
+            Err(Error::Unusable(format!("the router's thread died while {action}")))
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Makes waits with an absolute wall-clock deadline (`sem_timedwait`, `pthread_cond_timedwait`,
+//! `clock_nanosleep`) follow the node's skewed clock.
+//!
+//! The program computes its deadline from the skewed clock, but the kernel would compare it with
+//! the real clock. This module therefore holds the call until the skewed clock reaches the
+//! deadline. The kernel cannot wake a held futex wait, so the futex word is polled and the call
+//! returns once the word has changed. futex(2) allows spurious wake-ups, so every caller rechecks
+//! its condition.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
+
+use crate::clock::{read_active_params, true_time_ns};
+use crate::seccomp::{ArgumentCondition, PendingSyscall, SeccompListener, SeccompRule};
+
+/// Prefix of the node log line that names a system call whose deadline ignores clock faults.
+pub const UNMOVED_WAIT: &str = "squall: a clock fault does not move the deadline of ";
+
+/// Interval at which held system calls are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Maximum time for which a futex wait is held. This bounds the delay of a wake-up that left the
+/// futex word unchanged. While the clock is not skewed, the kernel handles shorter waits.
+const FUTEX_HOLD_MAX: Duration = Duration::from_millis(100);
+
+/// Deadlines from the year 2001 on are wall-clock times; monotonic clocks never get that high.
+const WALL_CLOCK_NS_MIN: i64 = 1_000_000_000 * 1_000_000_000;
+
+/// Mask for the bits of a futex operation that select the command and the clock.
+const FUTEX_OPERATION_MASK: libc::c_int = !libc::FUTEX_PRIVATE_FLAG;
+
+const FUTEX_WAIT_REALTIME: libc::c_int = libc::FUTEX_WAIT_BITSET | libc::FUTEX_CLOCK_REALTIME;
+
+/// Returns the filter rules for the system calls that can take a wall-clock deadline.
+pub(super) fn seccomp_rules() -> Vec<SeccompRule> {
+    let rule = |number, conditions: &[ArgumentCondition]| SeccompRule {
+        number,
+        conditions: conditions.to_vec(),
+    };
+    let futex = |value| {
+        let operation =
+            ArgumentCondition::MaskedEquals { argument: 1, mask: FUTEX_OPERATION_MASK, value };
+        rule(libc::SYS_futex, &[operation, ArgumentCondition::NonNull { argument: 3 }])
+    };
+    let absolute = ArgumentCondition::MaskedEquals {
+        argument: 1,
+        mask: libc::TIMER_ABSTIME,
+        value: libc::TIMER_ABSTIME,
+    };
+    let wall_clock =
+        ArgumentCondition::MaskedEquals { argument: 0, mask: -1, value: libc::CLOCK_REALTIME };
+    vec![
+        futex(FUTEX_WAIT_REALTIME),
+        futex(libc::FUTEX_LOCK_PI),
+        rule(libc::SYS_clock_nanosleep, &[wall_clock, absolute]),
+        rule(libc::SYS_timerfd_settime, &[absolute]),
+        rule(libc::SYS_timer_settime, &[absolute]),
+        rule(libc::SYS_mq_timedsend, &[ArgumentCondition::NonNull { argument: 4 }]),
+        rule(libc::SYS_mq_timedreceive, &[ArgumentCondition::NonNull { argument: 4 }]),
+    ]
+}
+
+/// Writes to the node's log that clock faults do not affect the deadline of `syscall_name`.
+pub(super) fn report_unskewed_wait(syscall_name: &str) {
+    // Use a single write, so that the node's own output cannot split the line.
+    let _ = io::stderr().write_all(format!("{UNMOVED_WAIT}{syscall_name}\n").as_bytes());
+}
+
+/// Handles the intercepted timed waits of one node.
+pub(super) struct TimedWaitHandler {
+    listener: SeccompListener,
+    clock_page: File,
+    held: Sender<HeldWait>,
+    has_reported: AtomicBool,
+}
+
+/// A timed wait that stays blocked until the node's clock reaches its deadline.
+struct HeldWait {
+    call: PendingSyscall,
+    memory: File,
+    /// Deadline on the node's clock, in nanoseconds since the Unix epoch.
+    deadline_ns: i64,
+    since: Instant,
+}
+
+impl TimedWaitHandler {
+    /// Starts the thread that completes held waits.
+    pub(super) fn start(
+        listener: SeccompListener,
+        clock_page: File,
+    ) -> io::Result<TimedWaitHandler> {
+        let (held, arrivals) = mpsc::channel();
+        let (own_listener, own_page) = (listener.clone(), clock_page.try_clone()?);
+        let poll = move || poll_held_waits(&own_listener, &own_page, &arrivals);
+        std::thread::Builder::new().name("timed-waits".into()).spawn(poll)?;
+        Ok(TimedWaitHandler { listener, clock_page, held, has_reported: AtomicBool::new(false) })
+    }
+
+    /// Holds `call` until its deadline on the node's clock, or passes it to the kernel.
+    pub(super) fn handle_syscall(&self, call: &PendingSyscall) {
+        let clock = read_active_params(&self.clock_page).unwrap_or_default();
+        let is_accurate = clock.is_unskewed();
+        // The second half of an `itimerspec` is the first expiry.
+        let (name, address, can_hold) = match call.number {
+            libc::SYS_futex => (
+                "futex",
+                call.arguments[3],
+                call.int_argument(1) & FUTEX_OPERATION_MASK == FUTEX_WAIT_REALTIME,
+            ),
+            libc::SYS_clock_nanosleep => ("clock_nanosleep", call.arguments[2], true),
+            libc::SYS_timerfd_settime => {
+                ("timerfd_settime", call.arguments[2].wrapping_add(16), false)
+            }
+            libc::SYS_timer_settime => ("timer_settime", call.arguments[2].wrapping_add(16), false),
+            _ => ("message queues", call.arguments[4], false),
+        };
+        let read = || {
+            let memory = call.open_memory().ok()?;
+            Some((read_time_ns(&memory, address)?, memory))
+        };
+        match (can_hold || !is_accurate).then(read).flatten() {
+            Some((deadline_ns, memory)) if can_hold => {
+                let left_ns =
+                    u64::try_from(deadline_ns.saturating_sub(true_time_ns())).unwrap_or(0);
+                let held = HeldWait { call: *call, memory, deadline_ns, since: Instant::now() };
+                if (!is_accurate || Duration::from_nanos(left_ns) > FUTEX_HOLD_MAX)
+                    && self.held.send(held).is_ok()
+                {
+                    return;
+                }
+            }
+            Some((WALL_CLOCK_NS_MIN.., _)) if !self.has_reported.swap(true, Ordering::Relaxed) => {
+                report_unskewed_wait(name);
+            }
+            _ => {}
+        }
+        self.listener.pass_to_kernel(call);
+    }
+}
+
+/// Reads a `timespec` from the caller's memory; `None` if it is unreadable or invalid.
+fn read_time_ns(memory: &File, address: u64) -> Option<i64> {
+    let mut bytes = [0; 16];
+    memory.read_exact_at(&mut bytes, address).ok()?;
+    let [seconds, nanoseconds] = [0, 1].map(|half| i64::from_ne_bytes(bytes.as_chunks().0[half]));
+    let is_valid = seconds >= 0 && (0..1_000_000_000).contains(&nanoseconds);
+    is_valid.then(|| seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds))
+}
+
+/// Completes each held wait when it is due. Runs until the handler is dropped.
+fn poll_held_waits(listener: &SeccompListener, clock_page: &File, arrivals: &Receiver<HeldWait>) {
+    let mut held: Vec<HeldWait> = Vec::new();
+    loop {
+        if held.is_empty() {
+            let Ok(first) = arrivals.recv() else { return };
+            held.push(first);
+        } else {
+            held.extend(arrivals.recv_timeout(POLL_INTERVAL));
+        }
+        let now_ns =
+            read_active_params(clock_page).unwrap_or_default().skewed_time_ns(true_time_ns());
+        held.retain(|wait| {
+            let result = wait.poll_result(now_ns);
+            if let Some(result) = result {
+                listener.respond(&wait.call, result);
+            }
+            result.is_none() && listener.is_waiting(&wait.call)
+        });
+    }
+}
+
+impl HeldWait {
+    /// Returns the system call's result if the wait is over at node time `now_ns`, or `None` to
+    /// keep waiting.
+    fn poll_result(&self, now_ns: i64) -> Option<Result<i32, i32>> {
+        let is_due = now_ns >= self.deadline_ns;
+        if self.call.number != libc::SYS_futex {
+            return is_due.then_some(Ok(0));
+        }
+        let mut word = [0; 4];
+        match self.memory.read_exact_at(&mut word, self.call.arguments[0]) {
+            Ok(()) if i32::from_ne_bytes(word) != self.call.int_argument(2) => Some(Ok(0)),
+            Ok(()) if is_due => Some(Err(libc::ETIMEDOUT)),
+            Ok(()) => (self.since.elapsed() >= FUTEX_HOLD_MAX).then_some(Ok(0)),
+            // The futex word's memory was freed after a wake-up.
+            Err(_) => Some(Ok(0)),
+        }
+    }
+}

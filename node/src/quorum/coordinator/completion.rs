@@ -1,0 +1,199 @@
+//! Completes coordinated operations: builds the result, writes the final trace event, and follows
+//! up on puts that some home replicas have not acknowledged.
+
+use super::{Coordinator, NS_PER_MS, PendingQuorumOp};
+use crate::bugs::Bug;
+use crate::core::StepTime;
+use crate::members::{NodeIndex, SharedStr};
+use crate::message::{ReplyBody, SiblingValue};
+use crate::quorum::cell::{SiblingSet, VersionedValue};
+use crate::quorum::config::{QuorumConfig, VersioningScheme};
+use crate::quorum::outgoing::StepOutput;
+use crate::quorum::work::{LingeringPut, QuorumOpState};
+use crate::trace::NodeTraceEvent;
+
+/// Limits on the number and total size of lingering puts. While a home replica is unreachable every
+/// put lingers; anti-entropy repairs those that exceed the limits.
+const LINGERING_PUTS_MAX: usize = 4096;
+const LINGERING_BYTES_MAX: usize = 32 << 20;
+
+impl Coordinator {
+    pub(super) fn finish_get(
+        &mut self,
+        now: StepTime,
+        number: u64,
+        pending: Box<PendingQuorumOp>,
+        out: &mut StepOutput<'_>,
+    ) {
+        let QuorumOpState::Get(get) = &pending.work else { return };
+        let outcome = if self.config.versions == VersioningScheme::Vector {
+            let siblings =
+                get.merged_result().iter().map(|VersionedValue { version, value, vector }| {
+                    SiblingValue {
+                        value: value.clone(),
+                        version: version.clone(),
+                        vector: vector.clone(),
+                    }
+                });
+            ReplyBody::Siblings { values: siblings.collect() }
+        } else {
+            let newest = get.merged_result().newest();
+            ReplyBody::Value {
+                value: newest.and_then(|newest| newest.value.clone()),
+                version: newest.map(|newest| newest.version.clone()),
+            }
+        };
+        self.finish(now, number, pending, outcome, out);
+    }
+
+    /// Returns the result of a timed-out operation: indeterminate for a put whose value may have
+    /// been sent, otherwise a definite failure.
+    pub(super) fn timeout_result(&self, pending: &PendingQuorumOp) -> ReplyBody {
+        let QuorumConfig { r, w, .. } = self.config;
+        let ms = pending.timeout_ms;
+        match &pending.work {
+            QuorumOpState::Put(put)
+                if put.version().is_some() && self.config.planted.has(Bug::Q20) =>
+            {
+                ReplyBody::failed(
+                    "no-quorum",
+                    format!("{} of {w} replicas acknowledged within {ms} ms", put.acks().len()),
+                )
+            }
+            QuorumOpState::Put(put) if put.version().is_some() => ReplyBody::unknown(
+                "timeout",
+                format!("{} of {w} replicas acknowledged within {ms} ms", put.acks().len()),
+            ),
+            QuorumOpState::Put(_) => {
+                let majority = self.config.majority();
+                ReplyBody::failed(
+                    "no-quorum",
+                    format!(
+                        "the write was not attempted: fewer than {majority} replicas reported \
+                         their current version of the key within {ms} ms"
+                    ),
+                )
+            }
+            QuorumOpState::Get(get) if !get.is_decided() => ReplyBody::failed(
+                "no-quorum",
+                format!("{} of {r} replicas replied within {ms} ms", get.replies().len()),
+            ),
+            QuorumOpState::Get(_) => ReplyBody::failed(
+                "no-quorum",
+                format!("fewer than {w} replicas acknowledged the write-back within {ms} ms"),
+            ),
+        }
+    }
+
+    /// Completes an operation: writes the trace event, then replies to the client.
+    pub(super) fn finish(
+        &mut self,
+        now: StepTime,
+        number: u64,
+        pending: Box<PendingQuorumOp>,
+        outcome: ReplyBody,
+        out: &mut StepOutput<'_>,
+    ) {
+        self.timers.remove(&(pending.wake_ns, number));
+        self.parked.remove(&number);
+        self.pending_bytes -= pending.work.byte_count();
+        let name = match &outcome {
+            ReplyBody::Failed { .. } => "failed",
+            ReplyBody::Unknown { .. } => "unknown",
+            _ => "ok",
+        };
+        let (f, key, version) = match &pending.work {
+            QuorumOpState::Put(put) => {
+                let f = if put.value.is_some() { "put" } else { "delete" };
+                (f, put.key.clone(), put.version().cloned())
+            }
+            QuorumOpState::Get(get) => {
+                let newest = get.merged_result().newest();
+                ("get", get.key.clone(), newest.map(|newest| newest.version.clone()))
+            }
+        };
+        let acks = pending
+            .work
+            .acks()
+            .iter()
+            .map(|node| self.config.members.name(*node).clone())
+            .collect();
+        out.trace(NodeTraceEvent::Done {
+            op: pending.name.clone(),
+            f,
+            key,
+            outcome: name,
+            version,
+            acks,
+        });
+        out.reply(pending.client, outcome);
+        self.follow_up_missing_acks(now, number, &pending.work, name == "ok");
+    }
+
+    /// Handles the home replicas that have not acknowledged a completed put. After a success they
+    /// get one more call timeout; otherwise they get hints immediately.
+    fn follow_up_missing_acks(
+        &mut self,
+        now: StepTime,
+        number: u64,
+        work: &QuorumOpState,
+        succeeded: bool,
+    ) {
+        let QuorumOpState::Put(put) = work else { return };
+        let Some((cell, missing)) = put
+            .unacknowledged()
+            .filter(|(_, missing)| self.config.upkeep.hints && !missing.is_empty())
+        else {
+            return;
+        };
+        if !succeeded {
+            return self.queue_hints(&put.key, cell, &missing);
+        }
+        let lingering = LingeringPut {
+            key: put.key.clone(),
+            cell: cell.clone(),
+            missing,
+            expires_ns: now
+                .mono_ns
+                .saturating_add(self.config.call_timeout_ms.saturating_mul(NS_PER_MS)),
+        };
+        if self.lingering.len() < LINGERING_PUTS_MAX
+            && self.lingering_bytes + lingering.byte_count() <= LINGERING_BYTES_MAX
+        {
+            self.lingering_bytes += lingering.byte_count();
+            self.timers.insert((lingering.expires_ns, number));
+            self.lingering.insert(number, lingering);
+        }
+    }
+
+    /// Queues hints for the `missing` replicas. This node needs no hint for itself, because its own
+    /// log write is only late, not lost.
+    pub(super) fn queue_hints(
+        &mut self,
+        key: &SharedStr,
+        cell: &SiblingSet,
+        missing: &[NodeIndex],
+    ) {
+        for home in missing.iter().filter(|home| **home != self.config.me) {
+            let stored = cell.iter().map(|stored| (*home, key.clone(), stored.clone()));
+            self.unacknowledged.extend(stored);
+        }
+    }
+
+    /// Records a late acknowledgement of a lingering put. Returns false if there is no such put.
+    pub(super) fn on_late_ack(&mut self, from: NodeIndex, number: u64) -> bool {
+        let Some(lingering) = self.lingering.get_mut(&number) else { return false };
+        lingering.missing.retain(|home| *home != from);
+        if lingering.missing.is_empty() {
+            self.remove_lingering(number);
+        }
+        true
+    }
+
+    pub(super) fn remove_lingering(&mut self, number: u64) -> Option<LingeringPut> {
+        let lingering = self.lingering.remove(&number)?;
+        self.lingering_bytes -= lingering.byte_count();
+        self.timers.remove(&(lingering.expires_ns, number));
+        Some(lingering)
+    }
+}
