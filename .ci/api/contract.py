@@ -194,6 +194,9 @@ class Contract:
             return
         if trait and trait["path"].split("::")[-1] in UNSTABLE_TRAITS:
             return
+        # No program can use `impl From<Private> for Public`.
+        if block.crate.mentions_private_type([inner["for"], trait]):
+            return
         printer = self._printer(block).within(inner["generics"])
         owner = printer.type(inner["for"])
         printer = printer.with_self(owner)

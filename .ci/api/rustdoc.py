@@ -57,6 +57,17 @@ class Crate:
     def has(self, id: int) -> bool:
         return str(id) in self.index
 
+    def mentions_private_type(self, json: Json) -> bool:
+        """Whether `json` names a type without `pub`, which rustdoc neither describes nor lists."""
+        if isinstance(json, list):
+            return any(map(self.mentions_private_type, json))
+        if not isinstance(json, dict):
+            return False
+        path = json.get("resolved_path")
+        if path and not self.has(path["id"]) and str(path["id"]) not in self.paths:
+            return True
+        return self.mentions_private_type(list(json.values()))
+
     def definition(self, id: int | None, written: str) -> str:
         """The path of an item's definition; `written` if rustdoc does not give it."""
         summary = self.paths.get(str(id))

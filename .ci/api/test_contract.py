@@ -81,6 +81,10 @@ COMPATIBLE = [
         "mod n { pub struct N { pub a: u8 } } pub fn f() -> n::N { loop {} }",
     ),
     (
+        STRUCT + "struct P; impl From<Vec<P>> for S { fn from(_: Vec<P>) -> S { loop {} } }",
+        STRUCT + "struct Q; impl From<Vec<Q>> for S { fn from(_: Vec<Q>) -> S { loop {} } }",
+    ),
+    (
         STRUCT + "impl S { pub fn new() -> S { loop {} } }",
         "pub struct N { pub a: u8 } pub type S = N; impl N { pub fn new() -> Self { loop {} } }",
     ),
