@@ -1,26 +1,124 @@
-//! Squall's checker: takes a history and returns a verdict, with a witness for each violation.
+//! Checks histories of database operations for linearizability, transactional isolation and other
+//! consistency models. A check returns a verdict, and a small counterexample (the *witness*) for
+//! each violation.
+//!
+//! # Check a history
+//!
+//! [`formats::read`] detects the file format, such as Jepsen's EDN or Squall's JSON lines.
+//! [`check::check_history`] infers the model from the operations, and runs every checker that
+//! applies. In this history, a read misses a write that had already completed:
+//!
+//! ```
+//! use squall_checker::check::{AvailableTraces, check_history};
+//! use squall_checker::formats::{self, ReadOptions};
+//! use squall_checker::verdict::Verdict;
+//!
+//! let file = "{:process 0, :type :invoke, :f :write, :value 1}
+//!             {:process 0, :type :ok,     :f :write, :value 1}
+//!             {:process 1, :type :invoke, :f :read,  :value nil}
+//!             {:process 1, :type :ok,     :f :read,  :value nil}";
+//! let history = formats::read(file.as_bytes(), &ReadOptions::default())?.history;
+//!
+//! let result = check_history(&history, AvailableTraces::Missing);
+//! assert_eq!(result.verdict, Verdict::Invalid);
+//! println!("{}", result.witness.expect("the violation has a witness").text());
+//! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
+//! ```
+//!
+//! Only [`Verdict::Valid`](verdict::Verdict::Valid) is a pass: a check can also be inconclusive,
+//! for example if its search budget runs out. To choose the model or the budget, call
+//! [`check::check_history_with`].
+//!
+//! # Write a model
+//!
+//! A [`Model`](model::Model) is the sequential specification of an object. It converts each
+//! recorded call to its own operation type, and says whether that operation is legal in a given
+//! state. This model describes a register that keeps the largest value written to it:
 //!
 //! ```
 //! use squall_checker::history::History;
-//! use squall_checker::judge::{Traces, judge};
+//! use squall_checker::linearizability::general::{Options, check_custom_model};
+//! use squall_checker::model::{Model, ModelCall, UnsupportedOperation};
 //! use squall_checker::verdict::Verdict;
 //!
-//! let lines = r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"x","value":1}
-//! {"time":2,"type":"ok","process":0,"f":"write","key":"x","value":1}
-//! {"time":3,"type":"invoke","process":1,"f":"read","key":"x","value":null}
-//! {"time":4,"type":"ok","process":1,"f":"read","key":"x","value":null}"#;
-//! let history = History::read(lines.as_bytes()).expect("the lines are a history");
-//! assert_eq!(judge(&history, Traces::Missing).verdict, Verdict::Invalid);
+//! struct MaxRegister;
+//!
+//! #[derive(Clone, PartialEq, Eq, Hash)]
+//! enum Op {
+//!     Write(i64),
+//!     Read(i64),
+//! }
+//!
+//! impl Model for MaxRegister {
+//!     type Op = Op;
+//!     type State = i64;
+//!
+//!     fn name(&self) -> &'static str {
+//!         "max-register"
+//!     }
+//!
+//!     fn read(&self, call: &ModelCall<'_>) -> Result<Option<Op>, UnsupportedOperation> {
+//!         let op = match (call.f, &call.seen) {
+//!             ("write", _) => call.argument.integer().map(Op::Write),
+//!             ("read", Some(result)) => result.integer().map(Op::Read),
+//!             // A read without a response neither changes nor observes the register.
+//!             ("read", None) => return Ok(None),
+//!             _ => None,
+//!         };
+//!         op.map(Some).ok_or(UnsupportedOperation)
+//!     }
+//!
+//!     fn initial(&self) -> i64 {
+//!         0
+//!     }
+//!
+//!     fn step(&self, state: &i64, op: &Op) -> Option<i64> {
+//!         match *op {
+//!             Op::Write(value) => Some(value.max(*state)),
+//!             Op::Read(value) => (value == *state).then_some(*state),
+//!         }
+//!     }
+//! }
+//!
+//! // A plain register would allow this history, but a max-register must still return 5.
+//! let file = r#"{"time":1,"type":"invoke","process":0,"f":"write","value":5}
+//!               {"time":2,"type":"ok","process":0,"f":"write","value":5}
+//!               {"time":3,"type":"invoke","process":0,"f":"write","value":3}
+//!               {"time":4,"type":"ok","process":0,"f":"write","value":3}
+//!               {"time":5,"type":"invoke","process":0,"f":"read"}
+//!               {"time":6,"type":"ok","process":0,"f":"read","value":3}"#;
+//! let history = History::read(file.as_bytes())?;
+//!
+//! // There is one result for each key.
+//! let results = check_custom_model(&history, &MaxRegister, &Options::default());
+//! assert_eq!(results[0].verdict(), Verdict::Invalid);
+//! # Ok::<(), squall_checker::history::error::HistoryReadError>(())
 //! ```
 //!
-//! The crate is pure: it uses no clock, file system, network or randomness, so the same history
-//! gives the same output on every machine. It is separate from the harness so that it cannot use
-//! the state of a run (processes, pipes, timers). Everything that decides a verdict must be in the
-//! history, and a saved file is therefore checked exactly like a live run.
+//! # Where to find things
+//!
+//! | To | Use |
+//! |---|---|
+//! | build a history in memory | [`history::build`] |
+//! | read or export another tool's history | [`formats`] |
+//! | get one verdict from all checkers | [`check`] |
+//! | check linearizability, or verify a proof of it | [`linearizability`], [`model`] |
+//! | check isolation levels | [`transactions`] |
+//! | check a bank, a log, unique IDs or other invariants | [`invariants`] |
+//! | check registers while the history is being recorded | [`online`] |
+//! | measure how stale reads are | [`staleness`] |
+//! | check the internal traces of Raft or quorum nodes | [`trace`] |
+//!
+//! # Determinism
+//!
+//! The crate uses no clock, file system, network or randomness, so the same history gives the same
+//! result on every machine. Everything that decides a verdict must be in the history, and a saved
+//! file is therefore checked exactly like a live run.
 #![forbid(unsafe_code)]
 
 pub mod check;
 mod compat;
+#[doc(hidden)]
 pub mod escape;
 mod feeds;
 mod finding;
@@ -31,10 +129,14 @@ pub mod linearizability;
 pub mod model;
 mod model_detection;
 pub mod online;
+#[doc(hidden)]
 pub mod parallel;
 mod scanner;
+#[doc(hidden)]
 pub mod seconds;
+#[doc(hidden)]
 pub mod siblings;
+#[doc(hidden)]
 pub mod sorting;
 pub mod staleness;
 pub mod trace;

@@ -22,17 +22,22 @@
 pub(crate) mod build;
 pub(crate) mod campaign;
 mod checking;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod client;
 pub(crate) mod codec;
 mod compat;
 pub(crate) mod deadline;
+#[doc(hidden)]
 pub mod doctor;
 pub(crate) mod download;
 pub(crate) mod exact;
 pub mod exit;
 pub(crate) mod image;
+#[doc(hidden)]
 pub mod log;
+#[doc(hidden)]
 pub mod memory;
 mod model_program;
 pub(crate) mod options;
@@ -41,16 +46,22 @@ pub(crate) mod parse;
 pub mod plan;
 pub mod report;
 pub mod results;
+#[doc(hidden)]
 pub mod run;
+#[doc(hidden)]
 pub mod sandbox;
 pub(crate) mod seed;
 pub mod sim;
 pub(crate) mod statistics;
+#[doc(hidden)]
 pub mod supervise;
 pub mod systems;
 pub(crate) mod tasks;
 
-// Re-exports under the paths that external users rely on.
+// Paths from earlier releases.
+#[doc(hidden)]
 pub use self::campaign::{fuzz, zoo};
+#[doc(hidden)]
 pub use self::plan::schedule;
+#[doc(hidden)]
 pub use self::run::{clocks, cluster, record};

@@ -1,17 +1,17 @@
 //! Fault injection for distributed stores. Probes verify every injection and every heal.
 //!
 //! ```
-//! use squall_nemeses::{State, World};
+//! use squall_nemeses::{ActiveFaults, DesiredState};
 //!
 //! // Two faults want the same node down: it stays down until both are healed.
-//! let down = || State { down: ["n1".to_owned()].into(), ..State::default() };
-//! let mut world = World::default();
+//! let down = || DesiredState { down: ["n1".to_owned()].into(), ..DesiredState::default() };
+//! let mut world = ActiveFaults::default();
 //! world.inject(1, down());
 //! world.inject(2, down());
 //! world.heal(1);
 //! assert_eq!(world.desired(), down());
 //! world.heal(2);
-//! assert_eq!(world.desired(), State::default());
+//! assert_eq!(world.desired(), DesiredState::default());
 //! ```
 //!
 //! ```text
@@ -43,8 +43,6 @@
 //! - [`limits`]: limits on CPU time, memory and file descriptors
 //! - [`probe`]: measuring connectivity between nodes
 //! - [`receipt`]: the records written to the history
-//! - [`deadline`]: deadlines that adapt to machine load
-//! - [`netlink`], [`netns`]: kernel network tables and namespaces, also used to build the network
 
 mod awake;
 pub mod balancer;
@@ -52,6 +50,7 @@ mod capability;
 pub mod clock;
 mod compat;
 mod compose;
+#[doc(hidden)]
 pub mod deadline;
 pub mod disk;
 pub mod effect;
@@ -61,7 +60,9 @@ pub mod fault;
 pub mod limits;
 pub mod link_control;
 pub mod link_quality;
+#[doc(hidden)]
 pub mod netlink;
+#[doc(hidden)]
 pub mod netns;
 mod network;
 mod ordered;
@@ -75,6 +76,7 @@ pub mod receipt;
 mod seccomp;
 mod shorthand;
 pub mod switch;
+#[doc(hidden)]
 pub mod syscalls;
 mod target;
 pub mod topology;
@@ -88,6 +90,7 @@ pub use fault::{
     FaultRng, ResolvedFault, RoleQuery,
 };
 pub use network::{KernelNetwork, Network, NetworkKind};
+#[doc(hidden)]
 pub use program::program_directories;
 pub use receipt::{ProbeEvidence, Receipt, SystemResponse};
 pub use target::{

@@ -2,14 +2,14 @@
 //! real sockets and disks.
 //!
 //! ```
-//! use squall_node::members::Members;
-//! use squall_node::ring::Ring;
+//! use squall_node::members::MemberTable;
+//! use squall_node::ring::HashRing;
 //!
-//! A key's replicas depend only on the key and the members, so no lookup is needed.
-//! let members = Members::new(["n1", "n2", "n3", "n4", "n5"]).expect("five names");
-//! let homes = Ring::new(&members, 64).homes("cart", 3);
+//! // A key's replicas depend only on the key and the members, so no lookup is needed.
+//! let members = MemberTable::new(["n1", "n2", "n3", "n4", "n5"]).expect("five names");
+//! let homes = HashRing::new(&members, 64).home_replicas("cart", 3);
 //! assert_eq!(homes.len(), 3);
-//! assert_eq!(homes, Ring::new(&members, 64).homes("cart", 3));
+//! assert_eq!(homes, HashRing::new(&members, 64).home_replicas("cart", 3));
 //! ```
 //!
 //! Each store is a sans-IO core ([`core::StoreCore`]): a pure state machine,
@@ -22,8 +22,8 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`cli`] | the command line, shared with `squall node` |
-//! | [`bugs`] | bugs from other stores, planted to test the harness |
+//! | `cli` | the command line, shared with `squall node` |
+//! | `bugs` | bugs from other stores, planted to test the harness |
 //! | [`core`] | the core interface: events, effects and the driver's guarantees |
 //! | [`quorum`] | the quorum store: puts, gets, replicas |
 //! | [`raft`] | the Raft store: elections, log replication, snapshots, membership, sessions |
@@ -38,7 +38,9 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod bugs;
+#[doc(hidden)]
 pub mod cli;
 mod compat;
 pub mod core;

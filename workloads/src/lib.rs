@@ -2,13 +2,14 @@
 //! the traits through which a client talks to a store.
 //!
 //! ```
-//! use squall_workloads::{Kind, Options, Workload};
+//! use squall_workloads::{Options, Workload, WorkloadKind};
 //!
 //! let options = || Options { seed: 7, ..Options::default() };
-//! let workload = Workload::new(Kind::Register, options()).expect("the defaults go together");
+//! let workload = Workload::new(WorkloadKind::Register, options())?;
 //! // The hundredth operation of client 3 is the same in every run with this seed.
-//! let again = Workload::new(Kind::Register, options()).expect("the defaults go together");
+//! let again = Workload::new(WorkloadKind::Register, options())?;
 //! assert_eq!(workload.operation(3, 100), again.operation(3, 100));
+//! # Ok::<(), String>(())
 //! ```
 //!
 //! A generator is a pure state machine. Given the time and the last outcome, it returns an

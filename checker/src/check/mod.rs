@@ -29,6 +29,7 @@ mod readiness;
 mod siblings;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
 pub mod timeline;
 mod traces;
 mod transactions;
@@ -36,17 +37,24 @@ mod unknown_functions;
 mod vacuity;
 
 use self::ending::OnlineConfirmation;
+#[doc(hidden)]
 pub use self::evidence::OPERATIONS_MIN;
 use self::evidence::RunEvidence;
 pub use self::external::check_with_external_model;
 pub use self::interpretations::{check_interpretations, check_interpretations_at};
 pub use self::isolation::check_levels;
 pub use self::linearizable::{CheckOptions, ModelSource, ObjectCheckReport};
+#[doc(hidden)]
 pub use self::logs::RULE as LOG_RULE;
+#[doc(hidden)]
 pub use self::mixed::checked_history;
+#[doc(hidden)]
 pub use self::readiness::STALL_MS;
 use self::timeline::Timeline;
-pub use self::transactions::{check_transaction_file, uses_isolation_checker};
+pub use self::transactions::check_transaction_file;
+#[doc(hidden)]
+pub use self::transactions::uses_isolation_checker;
+#[doc(hidden)]
 pub use self::vacuity::is_conclusive;
 use crate::feeds;
 pub use crate::finding::{RuleFinding, ViolationClass};

@@ -44,18 +44,21 @@ mod fast_line;
 pub mod feeds;
 pub(crate) mod interval;
 pub(crate) mod line;
+#[doc(hidden)]
 pub mod logged;
 pub mod mark;
 pub(crate) mod micro_operations;
 pub mod names;
 pub mod operation;
 pub(crate) mod pairing;
+#[doc(hidden)]
 pub mod parts;
 pub mod read;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
 pub mod time_mapping;
 pub(crate) mod value_text;
 pub mod values;

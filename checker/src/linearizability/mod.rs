@@ -31,7 +31,7 @@
 //!
 //! ```
 //! use squall_checker::history::History;
-//! use squall_checker::linearizability::{Witness, check, first_violation};
+//! use squall_checker::linearizability::{LinearizabilityWitness, check, first_violation};
 //!
 //! let file = br#"{"time":10,"type":"invoke","process":3,"f":"write","value":17}
 //! {"time":20,"type":"ok","process":3,"f":"write","value":17}
@@ -40,7 +40,8 @@
 //! let history = History::read(&file[..])?;
 //! let results = check(&history);
 //! let violation = first_violation(&results).expect("17 was lost");
-//! println!("{}", Witness::of(&history, violation).expect("a violation has a witness").text());
+//! let witness = LinearizabilityWitness::from_key_result(&history, violation);
+//! println!("{}", witness.expect("a violation has a witness").text());
 //! # Ok::<(), squall_checker::history::error::ReadError>(())
 //! ```
 

@@ -7,55 +7,7 @@
 //! immutable values with no undo. Each distinct state is interned once, so repeating a step costs
 //! one look-up, whatever the state's size.
 //!
-//! For example, a custom model of a register that only grows:
-//!
-//! ```
-//! use squall_checker::history::History;
-//! use squall_checker::linearizability::general::{Answer, Options, check_model_of};
-//! use squall_checker::model::{Call, Foreign, Model, Value};
-//!
-//! struct MaxRegister;
-//!
-//! #[derive(Clone, PartialEq, Eq, Hash)]
-//! enum Op {
-//!     Write(i64),
-//!     Read(i64),
-//! }
-//!
-//! impl Model for MaxRegister {
-//!     type Op = Op;
-//!     type State = i64;
-//!     fn name(&self) -> &'static str {
-//!         "max-register"
-//!     }
-//!     fn read(&self, call: &Call<'_>) -> Result<Option<Op>, Foreign> {
-//!         Ok(match call.f {
-//!             "write" => Some(Op::Write(call.argument.integer().ok_or(Foreign)?)),
-//!             // A read whose reply nobody saw says nothing.
-//!             "read" => call.seen.as_ref().and_then(Value::integer).map(Op::Read),
-//!             _ => return Err(Foreign),
-//!         })
-//!     }
-//!     fn initial(&self) -> i64 {
-//!         0
-//!     }
-//!     fn step(&self, state: &i64, op: &Op) -> Option<i64> {
-//!         match *op {
-//!             Op::Write(value) => Some(value.max(*state)),
-//!             Op::Read(seen) => (seen == *state).then_some(*state),
-//!         }
-//!     }
-//! }
-//!
-//! let file = br#"{"time":1,"type":"invoke","process":0,"f":"write","value":5}
-//! {"time":2,"type":"ok","process":0,"f":"write","value":5}
-//! {"time":3,"type":"invoke","process":0,"f":"read"}
-//! {"time":4,"type":"ok","process":0,"f":"read","value":3}"#;
-//! let history = History::read(&file[..])?;
-//! let results = check_model_of(&history, &MaxRegister, &Options::default());
-//! assert!(matches!(results[0].answer, Answer::Invalid(_)));
-//! # Ok::<(), squall_checker::history::error::ReadError>(())
-//! ```
+//! The [crate's first page](crate#write-a-model) has a complete example.
 
 use std::hash::Hash;
 

@@ -22,7 +22,7 @@
 //!
 //! ```
 //! use squall_checker::history::History;
-//! use squall_checker::staleness::{Atomicity, Registers, atomicity, gaps, stale_reads};
+//! use squall_checker::staleness::{KAtomicity, KeyRegisters, atomicity, delta_gamma, stale_reads};
 //!
 //! let lines = r#"{"time":1,"type":"invoke","process":0,"f":"write","key":"x","value":1}
 //! {"time":2,"type":"ok","process":0,"f":"write","key":"x","value":1}
@@ -33,10 +33,10 @@
 //! {"time":11,"type":"invoke","process":1,"f":"read","key":"x","value":null}
 //! {"time":12,"type":"ok","process":1,"f":"read","key":"x","value":2}"#;
 //! let history = History::read(lines.as_bytes())?;
-//! let registers = Registers::of(&history);
+//! let registers = KeyRegisters::new(&history);
 //! assert_eq!(stale_reads(&registers).stale, 1, "the first read missed 2");
-//! assert_eq!(gaps(&registers).delta_ns, [4], "from the end of write 2 to that read");
-//! assert_eq!(atomicity(&registers), Atomicity::Two);
+//! assert_eq!(delta_gamma(&registers).delta_ns, [4], "from the end of write 2 to that read");
+//! assert_eq!(atomicity(&registers), KAtomicity::Two);
 //! # Ok::<(), squall_checker::history::error::ReadError>(())
 //! ```
 

@@ -23,6 +23,7 @@ mod convergence;
 mod definite_failure;
 mod envelope;
 mod error;
+#[doc(hidden)]
 pub mod event;
 mod holdings;
 mod intersection;

@@ -4,7 +4,7 @@
 //! ordered. Two things are violations: accepting a value that a held sibling already supersedes,
 //! and losing data in a restart. For each value held before a restart, log replay must recover that
 //! value or one that supersedes it. Replay ends at the incarnation's first event of another kind;
-//! see `never_back`.
+//! see `monotonicity`.
 
 use std::collections::BTreeMap;
 

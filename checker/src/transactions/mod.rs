@@ -1,7 +1,7 @@
 //! Transactions: which isolation levels a history has, all of them in one pass.
 //!
 //! ```
-//! use squall_checker::transactions::{Levels, Options, scan};
+//! use squall_checker::transactions::{IsolationReport, Options, scan};
 //!
 //! // Two clients read the same list and both append to it.
 //! let lines = r#"{"time":1,"process":0,"type":"invoke","f":"txn","value":[["r","x",null],["append","x",1]]}
@@ -9,7 +9,7 @@
 //! {"time":3,"process":0,"type":"ok","f":"txn","value":[["r","x",[]],["append","x",1]]}
 //! {"time":4,"process":1,"type":"ok","f":"txn","value":[["r","x",[]],["append","x",2]]}"#;
 //! let all = scan(lines.as_bytes(), true).unwrap().expect("transactions").unwrap();
-//! let levels = Levels::of(&all, &Options::default()).unwrap();
+//! let levels = IsolationReport::check(&all, &Options::default()).unwrap();
 //! assert_eq!(levels.holds("prefix".parse().unwrap()), Some(true));
 //! assert_eq!(levels.holds("snapshot-isolation".parse().unwrap()), Some(false));
 //! assert_eq!(levels.violations[0].anomaly, "lost update");

@@ -11,7 +11,7 @@ use super::losses::{self, PowerLoss};
 use super::outages::Outages;
 use super::{Report, ReportExtent};
 
-/// The parts of a report that the released structs `Report` and `Numbers` have no fields for.
+/// The parts of a report that the released structs `Report` and `RunStats` have no fields for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ReportEvidence {
     /// Summary of what a recorded run confirmed and what it could not observe.

@@ -12,7 +12,9 @@ mod compressed_axis;
 mod crash_points;
 pub(crate) mod debug_build;
 mod evidence;
+#[doc(hidden)]
 pub mod formatting;
+#[doc(hidden)]
 pub mod hints;
 mod isolation;
 mod json;
@@ -24,6 +26,7 @@ mod objects;
 pub(crate) mod outages;
 pub(crate) mod page;
 mod palette;
+#[doc(hidden)]
 pub mod progress;
 pub(crate) mod run_page;
 pub(crate) mod runs_page;
@@ -32,6 +35,7 @@ pub(crate) mod serve;
 mod spacetime;
 pub mod stats;
 mod stats_text;
+#[doc(hidden)]
 pub mod stdout;
 mod summary;
 pub(crate) mod svg;
@@ -41,6 +45,7 @@ mod tests;
 mod text;
 mod untested;
 pub(crate) mod violation_time;
+#[doc(hidden)]
 pub mod witness;
 
 use std::path::Path;

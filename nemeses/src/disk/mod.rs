@@ -27,6 +27,7 @@ mod inode;
 mod invalidate;
 mod mount;
 mod names;
+#[doc(hidden)]
 pub mod probe;
 mod replies;
 mod requests;
@@ -34,6 +35,7 @@ mod rules;
 mod serve;
 mod store;
 mod survival;
+#[doc(hidden)]
 pub mod syncfs;
 mod unsynced;
 mod write;

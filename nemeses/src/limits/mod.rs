@@ -15,10 +15,15 @@
 //! - [`load`]: probe processes that show that a limit takes effect
 //! - [`descriptors`]: file descriptor limits
 
+#[doc(hidden)]
 pub mod descriptors;
+#[doc(hidden)]
 pub mod groups;
+#[doc(hidden)]
 pub mod load;
+#[doc(hidden)]
 pub mod location;
+#[doc(hidden)]
 pub mod node;
 
 pub use groups::{CgroupController, CgroupDirectory, CgroupVersion, RunCgroups};

@@ -134,9 +134,10 @@ impl TransactionWorkloadKind {
 /// A transactional workload with its options.
 ///
 /// ```
-/// use squall_workloads::{Options, TransactionKind, Transactions};
+/// use squall_workloads::{Options, TransactionWorkload, TransactionWorkloadKind};
 ///
-/// let workload = Transactions::new(TransactionKind::ListAppend, Options::default())?;
+/// let kind = TransactionWorkloadKind::ListAppend;
+/// let workload = TransactionWorkload::new(kind, Options::default())?;
 /// // The hundredth transaction of client 3 is the same in every run with this seed.
 /// assert_eq!(workload.transaction(3, 100), workload.transaction(3, 100));
 /// # Ok::<(), String>(())

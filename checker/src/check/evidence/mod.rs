@@ -15,15 +15,21 @@ mod load;
 
 use serde::Serialize;
 
+#[doc(hidden)]
 pub use self::access::{HistoryWorkloads, OBJECTS_FIELD, ObjectAccess, ObjectKind};
+#[doc(hidden)]
 pub use self::faults::store_refusal;
 pub(super) use self::final_reads::final_phase_start_ns;
+#[doc(hidden)]
 pub use self::final_reads::{WITHOUT_CLIENTS, WorkloadEvidence};
+#[doc(hidden)]
 pub use self::leaders::{LEADER_CLAIM, LEADER_WATCH};
+#[doc(hidden)]
 pub use self::load::OPERATIONS_MIN;
 use super::fault_notes;
 use super::timeline::Timeline;
 use super::vacuity::RULE;
+#[doc(hidden)]
 pub use crate::finding::REMEDY_PREFIX;
 use crate::finding::{RuleFinding, vacuous_finding};
 use crate::history::History;

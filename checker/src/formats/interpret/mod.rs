@@ -37,9 +37,11 @@ pub use self::order::EventOrder;
 pub(super) use self::possible_key::PossibleKeyField;
 use self::ranking::EncodingVariants;
 pub(super) use self::results::is_acknowledgement;
+#[doc(hidden)]
 pub use self::results::with_returned_elements;
 pub(crate) use self::results::{ElementSource, infer_element_source};
 pub(crate) use self::unwritten::has_multi_key_operations;
+#[doc(hidden)]
 pub use self::unwritten::{UnwrittenValue, with_initial_writes};
 use super::normalize::{self, FieldAmbiguity, NormalizeContext};
 use super::text::FileAmbiguities;

@@ -27,6 +27,7 @@ mod deposed;
 mod describe;
 mod dispatch;
 mod election;
+#[doc(hidden)]
 pub mod event;
 mod exactly_once;
 mod freshness;

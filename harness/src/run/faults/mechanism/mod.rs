@@ -2,7 +2,7 @@
 //!
 //! An injector applies its part of a state update and verifies the effect. A new one needs a file
 //! here and an entry in [`all_injectors`]. It manages one field of [`DesiredState`], which faults select
-//! through a variant of `squall_nemeses::Mechanism`.
+//! through a variant of `squall_nemeses::FaultMechanism`.
 
 pub(super) mod balancer;
 mod certificates;
