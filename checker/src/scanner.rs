@@ -1,4 +1,4 @@
-//! This module scans numbers, strings and symbols in bytes, for the fast paths of all readers.
+//! Scans numbers, strings and symbols in bytes, for the fast paths of all readers.
 //!
 //! It accepts only the common spelling of each token, on which JSON and EDN agree. For any other
 //! spelling it returns `None`, and the caller falls back to a general parser. The tests of each

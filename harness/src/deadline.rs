@@ -1,5 +1,5 @@
 //! Awaits futures with a deadline that is extended on a busy host; see
-//! [`squall_nemeses::patience`].
+//! [`squall_nemeses::deadline`].
 
 use std::pin::pin;
 

@@ -1,9 +1,10 @@
-//! Whom a fault hits: plain data about nodes, and choices among them that are settled only when the
-//! fault is due.
+//! Fault targets: descriptions of nodes, and target choices that are resolved only when the fault
+//! is due.
 //!
-//! A plan cannot know who leads in its eleventh second. So it says "the leader", or gives an order
-//! in which to look for a node that is up; the choice is settled at run time from what the harness
-//! observed, without any chance, and stored (`fault/settle.rs`).
+//! A plan cannot know which node will be the leader at a given time. It therefore names a role,
+//! such as "the leader", or gives an order in which to search for a running node. At run time the
+//! choice is resolved deterministically from the harness's observations, and the result is recorded
+//! (`fault/resolve.rs`).
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,20 +1,21 @@
-//! Other people's histories: which format a file has, and how each becomes a [`History`].
+//! Detects the format of a history file, including other tools' formats, and imports it as a
+//! [`History`].
 //!
 //! ```text
-//! format            file                 looks like Squall            history::read
-//! {"time":10,"type":"invoke","process":3,"f":"write","key":"k","value":17} Binary
-//! history::binary      the bytes 89 53 51 48 OperationLines    operation_lines
-//! {"proc":3,"f":"read","key":"17","arg":null,"res":42,"inv":1000,"ret":2500} Edn
-//! edn, assemble        {:process 0, :type :invoke, :f :read, :value nil} PorcupineKv       edn,
-//! assemble        {:process 9, :type :invoke, :f :append, :key "0", :value "x 9 0 y"} JepsenLog
-//! jepsen_log, assemble INFO  jepsen.util - 3   :invoke   :cas   [3 0] Etcd              etcd
-//! {"ClientId":1,"Input":{"Type":"range","Range":{"Start":"k",…}},"Call":1000,"Output":…,"Return":2000}
+//! format          module                example
+//! Squall          history::read         {"time":10,"type":"invoke","process":3,"f":"write",…}
+//! Binary          history::binary       the bytes 89 53 51 48
+//! OperationLines  operation_lines       {"proc":3,"f":"read","res":42,"inv":1000,"ret":2500,…}
+//! Edn             edn, assemble         {:process 0, :type :invoke, :f :read, :value nil}
+//! PorcupineKv     edn, assemble         {:process 9, :type :invoke, :f :append, :key "0", …}
+//! JepsenLog       jepsen_log, assemble  INFO  jepsen.util - 3   :invoke   :cas   [3 0]
+//! Etcd            etcd                  {"ClientId":1,"Input":{"Type":"range",…},"Call":1000,…}
 //! ```
 //!
-//! [`text`] makes plain lines of whatever a file is packed, encoded or arranged with. [`detect`]
-//! looks at the begin of a file, [`read`] reads it, [`export`] writes EDN that Knossos and Elle
-//! accept. Files whose fields have other names are read by [`records`]. Compare-and-sets arrive as
-//! [`OpFunction::Cas`](crate::history::operation::OpFunction::Cas) with their two values as a
+//! [`text`] undoes compression, encoding and wrapping to yield plain lines. [`detect`] examines the
+//! start of a file, [`read`] imports it, and [`export`] writes EDN that Knossos and Elle accept.
+//! [`records`] reads files with other field names. A compare-and-set is imported as
+//! [`OpFunction::Cas`](crate::history::operation::OpFunction::Cas) with its two values as a
 //! [pair](crate::history::values::ValueTable::pair).
 
 mod assemble;

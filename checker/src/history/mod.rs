@@ -1,16 +1,15 @@
-//! The history: what every client saw and what was done to the cluster, on one clock.
+//! Defines the history: all client operations and cluster events of a run, on one clock.
 //!
-//! [`event`] is one line of the file, [`read`] turns a whole file into a [`History`], which the
-//! rules judge; [`mod@write`] writes the lines, [`formats`] reads other people's files, [`binary`]
-//! is the same history as bytes that need no parsing.
+//! [`event`] is one line of the file, and [`read`] parses a whole file into the [`History`] that
+//! the checkers take. [`mod@write`] writes the lines, [`formats`] imports other tools' files, and
+//! [`binary`] stores the same history in a form that needs no parsing.
 //!
-//! Intervals are closed. An operation that returns at time t and one that is invoked at the same t
-//! are concurrent, because one monotonic clock is read by many threads and two readings may be
-//! equal: client A writes 1 and its reply is stamped 5; client B's read, handed to the socket in
-//! reality a moment before that reply arrived, is stamped 5 as well and returns the old value. With
-//! half-open intervals A would precede B and a correct store would be reported. Invocations
-//! therefore sort before completions at equal times (the same example stands in Porcupine's
-//! `model.go`).
+//! Intervals are closed: an operation that completes at time t is concurrent with one invoked at t,
+//! because many threads read one monotonic clock and two readings may be equal. Suppose client A
+//! writes 1 and its reply is stamped 5. Client B's read, sent just before that reply arrived, is
+//! also stamped 5 and returns the old value. With half-open intervals A would precede B, a false
+//! positive. Invocations therefore sort before completions at equal times (Porcupine's `model.go`
+//! gives the same example).
 //!
 //! [`formats`]: crate::formats
 

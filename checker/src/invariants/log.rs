@@ -3,7 +3,7 @@
 //!
 //! | violated if | Jepsen's name | module |
 //! |---|---|---|
-//! | a poll shows a message whose send failed, or that nobody sent | `G1a` | [`messages`] |
+//! | a poll shows a message whose send failed, or that was never sent | `G1a` | [`messages`] |
 //! | one offset has two messages, or one message two offsets | `inconsistent-offsets`, `duplicate` | [`messages`] |
 //! | offsets fall from one acknowledged send of a producer to its next | `nonmonotonic-send` | [`messages`] |
 //! | offsets fall within a poll, or from one poll of a consumer to the next | `nonmonotonic-poll` | [`consumers`] |

@@ -1,4 +1,4 @@
-//! The models that come with the checker by name.
+//! Lists the built-in models by name.
 
 use std::num::NonZeroU8;
 

@@ -1,4 +1,4 @@
-//! This module validates the fields that every trace event has, for quorum and Raft nodes alike.
+//! Validates the fields that every trace event has, for quorum and Raft nodes alike.
 //!
 //! An event must name the node that owns the file. Incarnations must increase, each must begin with
 //! a start event, and its sequence numbers must count up from 0. A file with missing lines is

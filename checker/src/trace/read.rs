@@ -1,4 +1,4 @@
-//! One node's file, line by line.
+//! Reads one node's trace file, line by line.
 
 use std::io::{self, BufRead, Read};
 

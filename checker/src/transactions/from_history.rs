@@ -1,4 +1,4 @@
-//! Transactions of a history that was read by [`formats`](crate::formats).
+//! Extracts transactions from a history that [`formats`](crate::formats) has parsed.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::value::RawValue;

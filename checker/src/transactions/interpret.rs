@@ -1,7 +1,7 @@
-//! What a file of transactions leaves open, as other transactions: whether the lines or the times
-//! say what came first, and whether a number between quotes is that number.
+//! Alternative interpretations of a transaction file: whether line order or timestamps define real
+//! time, and whether a quoted number equals that number.
 //!
-//! [`interpret`](crate::formats::interpret) finds the same readings in a history.
+//! [`interpret`](crate::formats::interpret) finds the same alternatives in a general history.
 
 use rustc_hash::{FxHashMap, FxHashSet};
 

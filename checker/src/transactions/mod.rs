@@ -1,4 +1,4 @@
-//! Transactions: which isolation levels a history has, all of them in one pass.
+//! Checks a history of transactions against all isolation levels in one pass.
 //!
 //! ```
 //! use squall_checker::transactions::{IsolationReport, Options, scan};
@@ -15,20 +15,20 @@
 //! assert_eq!(levels.violations[0].anomaly, "lost update");
 //! ```
 //!
-//! The way from the lines to the answer:
+//! The pipeline from history lines to the report:
 //!
 //! ```text
-//! lines ─ scan, from_history ─► data ─ facts ─► edges ─► search ─► levels ─► witness ─► words
+//! lines ─ scan, from_history ─► data ─ facts ─► edges ─► search ─► levels ─► witness ─► explain
 //! ```
 //!
-//! [`data`] keeps names as numbers and lists as lengths. `facts` says which write each read saw,
-//! and what is known of the order of writes. `edges` turns a level into points that must come one
-//! after the other. A list shows its order, so a circle decides; where the order is open, `search`
-//! looks for one. `witness` leaves out transactions while the level stays broken, and
-//! `ambiguous::brute_force` tries all orders of what is left.
+//! [`data`] interns names and stores list reads as prefix lengths. `facts` infers which write each
+//! read observed and the known part of each version order. `edges` builds the dependency graph of a
+//! level. List reads reveal the version order, so cycle detection decides the level; where the
+//! order is unknown, `search` looks for a valid one. `witness` removes transactions while the level
+//! remains violated, and `ambiguous::brute_force` tries all orders of the rest.
 //!
-//! Where values return, or steps are more than reads, writes and appends, `open` makes such a
-//! history of it first.
+//! If a value is written more than once, or the history has micro-operations other than reads,
+//! writes and appends, `ambiguous` first reduces it to a history with unique writes.
 
 mod ambiguous;
 mod anomaly;

@@ -1,8 +1,8 @@
-//! What proves that a level holds or is broken, and its replay without the judge.
+//! Certificates that a level holds or is violated, and their verification without the search.
 //!
-//! A level that holds is proved by an order: the transactions run one after the other, and each
-//! read must see what the level shows there. A broken one is proved by a few transactions of which
-//! [`holds_by_definition`] tries all orders. Of more, [`saturation`] derives a cycle.
+//! A level that holds is proved by an order: the transactions are replayed in it, and each read
+//! must observe what the level prescribes. A violation is proved by a few transactions, for which
+//! [`holds_by_definition`] tries all orders. For more transactions, [`saturation`] derives a cycle.
 
 use serde::{Deserialize, Serialize};
 

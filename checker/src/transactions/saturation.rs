@@ -1,8 +1,8 @@
-//! Refutes a level where there are too many transactions to try all orders: it derives which one
-//! must commit before which, until one must commit before itself.
+//! Refutes a level when there are too many transactions to try all orders. It derives commit order
+//! constraints until some transaction must precede itself.
 //!
-//! Each rule is a clause of the definition in `ambiguous::brute_force`, so a cycle is a proof. It shares
-//! no code with the judge, whose witnesses it verifies.
+//! Each rule is a clause of the definition in `ambiguous::brute_force`, so a cycle is a proof. This
+//! module shares no code with the main checker, whose witnesses it verifies.
 
 use rustc_hash::FxHashMap;
 

@@ -1,8 +1,8 @@
-//! Reads transactions from lines as Jepsen and Squall write them, as fast as the bytes come.
+//! A fast parser for transaction histories in the line format of Jepsen and Squall.
 //!
-//! It knows one shape: one operation each line, in EDN or in JSON, and nothing but transactions and
-//! what a nemesis says. At the first line of another shape it gives up, and the history is read by
-//! [`formats`](crate::formats), which knows everything and takes longer.
+//! It accepts one operation per line, in EDN or JSON, and only transactions and nemesis events. At
+//! the first line of any other shape it gives up, and the slower, general parsers in
+//! [`formats`](crate::formats) read the history instead.
 
 mod clock;
 mod cursor;

@@ -1,10 +1,10 @@
-//! Runs as processes of their own: how they are started, asked to end, and read.
+//! Commands that need many runs, and the child processes that execute those runs.
 //!
-//! Simulated runs are too short for that: many of them share a process.
+//! Each real run is its own process, so a crash affects no other run. Simulated runs are too short
+//! for that and are batched.
 //!
-//! Every command that needs many runs uses a [`RunPool`]: `run --runs`, `replay`, `compare`, `gate`,
-//! `shrink`, `fuzz` and `zoo`. The pool kills a run that hangs, and a run that crashes does not
-//! affect the others.
+//! `run --runs`, `replay`, `compare`, `gate`, `shrink`, `fuzz` and `zoo` all use a [`RunPool`],
+//! which kills runs that hang.
 
 mod batch;
 pub(crate) mod bisect;

@@ -186,7 +186,7 @@ fn write_files(
     files: &[(&str, &str)],
 ) -> Result<u8> {
     let path = |name: &str| args.out.join(name);
-    // An identical file, perhaps from another template, is no conflict.
+    // An identical file, perhaps from another template, is not a conflict.
     let differs = |(name, text): &&(&str, &str)| {
         fs::read(path(name)).is_ok_and(|existing| existing != text.as_bytes())
     };

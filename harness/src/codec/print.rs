@@ -1,8 +1,8 @@
-//! Writes types as JSON.
+//! Serialises types as JSON.
 //!
-//! `serde_json::to_string` and `to_string_pretty` use different serializer types, so calling both
+//! `serde_json::to_string` and `to_string_pretty` use different serialiser types, so calling both
 //! would compile each `Serialize` implementation twice. This module selects the layout at run time
-//! and needs only one serializer type.
+//! and needs only one serialiser type.
 
 use std::io::{self, Write};
 

@@ -310,7 +310,7 @@ fn reap_children(node: Pid, tracer: Option<&LauncherTracer>) -> Result<Option<i3
             Ok(status) => {
                 if let Some(Err(error)) = tracer.map(|tracer| tracer.handle_wait_status(&status)) {
                     // The process then runs on the real clock, which the clock check before the
-                    // workload detects. That is no reason to kill the node.
+                    // workload detects. The node need not be killed for that.
                     let _ = writeln!(std::io::stderr(), "squall: {error}");
                 }
             }

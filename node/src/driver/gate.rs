@@ -2,9 +2,9 @@
 //! that point.
 //!
 //! The block is exact because each turn writes the trace before it submits the log batch or sends
-//! any byte (`driver/node.rs`). A node that waits at the gate may, for example, have appended but
-//! not synced, or have won an election but told no peer. A fault injected during the wait takes
-//! effect at exactly that moment.
+//! any byte (`driver/event_loop.rs`). A node that waits at the gate may, for example, have appended
+//! but not synced, or have won an election but notified no peer. A fault injected during the wait
+//! takes effect at exactly that moment.
 //!
 //! A batch is sent as a four-byte big-endian length followed by its lines. A one-byte response lets
 //! the node continue. Once the gate disconnects, it no longer blocks the node.

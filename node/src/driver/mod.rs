@@ -4,8 +4,9 @@
 //! Connections, the core and the trace run on one current-thread runtime, so a turn of the event
 //! loop is never interrupted and needs no locks. The write-ahead log has its own thread, because
 //! fsync blocks. Each turn reads the inbox, steps the core, writes the trace, submits the log
-//! batch, and only then sends bytes (`driver/node.rs`). There is no task per operation, because the
-//! scheduler would then decide the order of effects and the simulator could not reproduce it.
+//! batch, and only then sends bytes (`driver/event_loop.rs`). There is no task per operation,
+//! because the scheduler would then decide the order of effects and the simulator could not
+//! reproduce it.
 
 mod backoff;
 mod client;

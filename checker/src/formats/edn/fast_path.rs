@@ -16,7 +16,7 @@ pub(in crate::formats) struct FastEdnOperation<'a> {
     pub(in crate::formats) kind: EventType,
     pub(in crate::formats) process: u64,
     pub(in crate::formats) f: &'a str,
-    /// The name of its key, as [`key_to_name`](crate::formats::keys::key_to_name) has it.
+    /// The key's name, as [`key_to_name`](crate::formats::keys::key_to_name) would return it.
     pub(in crate::formats) key: Option<&'a str>,
     /// The interned value, or `None` if the map has no `:value`.
     pub(in crate::formats) value: Option<ValueId>,

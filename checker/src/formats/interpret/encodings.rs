@@ -218,7 +218,7 @@ fn for_each_scalar(text: &str, visit: &mut dyn FnMut(&str)) {
     }
 }
 
-/// How [`detect_json_format`](crate::formats::edn::json) tells a fraction that is whole.
+/// Start of the wrapper that [`json`](crate::formats::edn::json) puts around whole floats.
 const FLOAT_PREFIX: &str = "{\"float\":\"";
 
 /// Replaces each whole float in `text` with the equal integer.

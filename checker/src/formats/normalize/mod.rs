@@ -16,7 +16,7 @@
 //! a name can mean two things, normalisation records a [`FieldAmbiguity`]. The file is then read
 //! once for each meaning, and the verdict is unknown if the two results differ.
 //!
-//! [`KeyMetadata`]: crate::history::annotations::KeyDetail
+//! [`KeyMetadata`]: crate::history::annotations::KeyMetadata
 
 mod absence;
 mod conditions;

@@ -241,7 +241,7 @@ fn is_non_client_record(record: &RawRecord) -> bool {
 
 /// Returns whether a record spells its time and type as Squall's event format does, valid or not.
 fn is_native_event(record: &RawRecord) -> bool {
-    // A string that is no timestamp goes to the general reader, whose error names the field.
+    // A string that is not a timestamp goes to the general reader, whose error names the field.
     let is_time = |value: &str| {
         matches!(value, "null" | "-1")
             || value.parse::<u64>().is_ok()

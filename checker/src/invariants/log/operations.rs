@@ -110,7 +110,7 @@ pub(crate) fn is_log_transaction(json: &str) -> bool {
 #[derive(Default)]
 struct LogOperationParser {
     keys: NameTable,
-    /// The first spelling of each key.
+    /// The first spelling seen for each key.
     key_spellings: Vec<String>,
     values: NameTable,
 }

@@ -62,7 +62,7 @@ impl<'a, S: SlotSet> FrontierSweep<'a, S> {
         meter: &'a BudgetMeter<'a>,
         comparison: UsageComparison,
     ) -> FrontierSweep<'a, S> {
-        // The extra element stands for all forgotten values.
+        // The extra element represents all forgotten values.
         let (mut n_readers, mut n_failed_expecting, mut n_failed_cas) =
             (vec![0; register.n_values + 1], vec![0; register.n_values + 1], 0);
         for effect in &register.effects {

@@ -118,7 +118,7 @@ pub(super) struct TimedModelOp<Op> {
     pub(super) index: usize,
     pub(super) op: Op,
     pub(super) invoked_ns: i64,
-    /// [`NEVER`](crate::history::interval::NEVER) if it need not have happened.
+    /// [`NEVER`](crate::history::interval::NEVER) if the operation need not have taken effect.
     pub(super) returned_ns: i64,
 }
 

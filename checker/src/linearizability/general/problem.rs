@@ -10,7 +10,7 @@ use crate::model::{Model, ModelCall, ModelValue, UnsupportedOperation};
 /// The index, interval and class of an operation that is relevant to the model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProblemItem {
-    /// Its place in [`History::operations`](crate::history::History::operations).
+    /// Index into [`History::operations`](crate::history::History::operations).
     pub(super) index: u32,
     pub(super) invoked_ns: i64,
     /// Return time plus the clock error, or [`NEVER`] if the operation need not take effect.

@@ -10,8 +10,8 @@ use crate::history::operation::{Operation, Outcome};
 const QUOTED_MAX: usize = 8;
 
 impl LinearizabilityWitness {
-    /// The witness with the values as the file has them, and with the fields that gave its operations
-    /// their meaning.
+    /// Returns the witness with values written as in the file, and notes on the fields that
+    /// affected each operation's meaning.
     ///
     /// `edn_text` converts a value from JSON to EDN, for a history that was read from EDN.
     pub(crate) fn with_file_notation(

@@ -1,4 +1,4 @@
-//! One node's bytes, made into events in their order.
+//! Incrementally parses the bytes of one node's Raft trace into events.
 
 use std::collections::VecDeque;
 use std::io;

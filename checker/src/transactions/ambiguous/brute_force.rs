@@ -1,11 +1,11 @@
-//! Every level by its definition, whatever the steps of transactions are: all of them that may have
-//! happened, in all orders, and each read from whichever transaction left what it saw.
+//! Checks a level directly from its definition, for any kind of operation. It tries every order of
+//! the transactions that may have committed, and every candidate writer of each read.
 //!
-//! The definitions are those of Biswas and Enea (2019) for an order of commits: a transaction reads
-//! a key from the last writer before it among those that it sees. Read uncommitted and read
-//! committed are Adya's. Lists must show the appends in the order of commits.
+//! The definitions are those of Biswas and Enea (2019): given a commit order, a transaction reads
+//! each key from the last writer that is visible to it. Read uncommitted and read committed follow
+//! Adya. Lists must show appends in commit order.
 //!
-//! It takes for ever with more than [`TRANSACTIONS_MAX`] transactions.
+//! The search is infeasible beyond [`TRANSACTIONS_MAX`] transactions.
 
 use super::extended::{
     ExtendedOp, ExtendedOps, TxnKeyState, list_state, may_have_committed, precedes_in_session,

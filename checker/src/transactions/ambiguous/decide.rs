@@ -1,8 +1,8 @@
 //! Checks one level of a history with ambiguous reads, which have several candidate writers.
 //!
-//! The history is first checked without its ambiguous reads; a violation found there stands
-//! whichever writes they observed. Then a search looks for an order that also explains the
-//! ambiguous reads.
+//! The history is first checked without its ambiguous reads; a violation found there is valid
+//! regardless of which writes they observed. Then a search looks for an order that also explains
+//! the ambiguous reads.
 
 use std::rc::Rc;
 

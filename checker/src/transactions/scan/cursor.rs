@@ -1,8 +1,7 @@
-//! A place in a line of JSON or EDN, and what may stand there.
+//! A minimal tokeniser for one line of JSON or EDN.
 //!
-//! It knows the usual spelling of a transaction and nothing else. What it takes, the readers of
-//! [`formats`](crate::formats) take as well, and understand in the same way; a test damages
-//! files and compares them.
+//! It accepts only the common spelling of a transaction. The parsers in [`formats`](crate::formats)
+//! accept the same input with the same meaning; a test checks that on corrupted files.
 
 use super::TxnValue;
 use crate::scanner::{self, json_string_len};

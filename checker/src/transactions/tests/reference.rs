@@ -1,6 +1,7 @@
-//! Every level by its definition: all subsets of transactions that may have happened, in all orders.
-//! That takes for ever with more than eight transactions, but it is short enough to be believed. It
-//! is an independent reference for the checker and for the general definition in `open`.
+//! Checks an isolation level directly from its definition, by trying every commit order of every
+//! subset of transactions that may have committed. This is infeasible beyond eight transactions,
+//! but short enough to trust. The tests use it as an independent oracle for the checker and for
+//! `ambiguous::brute_force`.
 
 use rustc_hash::FxHashMap;
 

@@ -203,7 +203,7 @@ impl ShrinkSession {
         while !self.interrupted && self.store.state.after.runs < last {
             let rate = self.measure_rate(&plan, u32::MAX, last)?;
             self.store.state.after = rate;
-            // If the budget ran out after a few runs, their misses are no evidence against the
+            // If the budget ran out after a few runs, their misses are not evidence against the
             // plan.
             if rate.hits > 0 || rate.runs < last || self.interrupted {
                 break;

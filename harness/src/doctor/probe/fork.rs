@@ -114,8 +114,8 @@ fn fork_single_threaded() -> nix::Result<ForkResult> {
     if n_threads != 1 {
         return Err(Errno::EDEADLK);
     }
-    // SAFETY: the calling thread is the only one (counted above, and nobody else can start one), so
-    // no lock or allocator state can be held by a thread that the child lacks; the child may run
-    // ordinary code.
+    // SAFETY: the calling thread is the only one (counted above, and no other thread exists to
+    // start one), so no lock or allocator state can be held by a thread that the child lacks; the
+    // child may run ordinary code.
     unsafe { nix::unistd::fork() }
 }

@@ -80,7 +80,7 @@ impl FeedTasks {
 
     /// Waits until all feeds are open, so that they see the workload from its start.
     pub(super) async fn wait_until_open(&mut self) {
-        // A timeout is no error: the history records why a feed did not open.
+        // A timeout is not an error: the history records why a feed did not open.
         let _ = timeout(OPEN_TIMEOUT, self.opening.recv()).await;
     }
 

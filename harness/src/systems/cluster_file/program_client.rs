@@ -183,7 +183,7 @@ impl ClientProcessPool {
             {
                 Err(format!("the client program returned {value} for a key that was never written"))
             }
-            // Accept errors too: a partitioned node may refuse the read, which is no client bug.
+            // Accept errors too: a partitioned node may refuse the read without any client bug.
             Some(Ok(_)) => Ok(process),
         }
     }

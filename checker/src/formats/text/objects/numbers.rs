@@ -45,9 +45,10 @@ pub(in crate::formats) fn float_to_integer(number: &[u8]) -> Option<String> {
     Some(format!("{sign}{integer}"))
 }
 
-/// A value that was written as a fraction and is this integer, as [`edn_to_json`] tells it.
+/// Encodes an integral value that was written as a float, in the tagged form that [`form_to_json`]
+/// uses.
 ///
-/// [`edn_to_json`]: crate::formats::edn::json
+/// [`form_to_json`]: crate::formats::edn::json::form_to_json
 pub(in crate::formats) fn tagged_float(integer: &str) -> String {
     format!("{{\"float\":\"{integer}.0\"}}")
 }

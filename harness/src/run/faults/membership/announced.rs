@@ -240,7 +240,7 @@ impl MembershipInjector {
         if let Some(members) = members {
             kill_node(&self.cluster, node, true).await?;
             self.cluster.with_state(node, |node| node.begin_join(members));
-            // A new incarnation stands for a new machine, so clear its scratch directory.
+            // A new incarnation represents a new machine, so clear its scratch directory.
             crate::sandbox::scratch::clear(node)?;
         }
         if !self.cluster.is_running(node) {
