@@ -23,24 +23,16 @@ pub struct RaftAlarm {
 impl RaftRules {
     /// Returns the first violation that no later trace line can refute, if any.
     pub fn alarm(&self) -> Option<RaftAlarm> {
-        let violation = self
-            .dispatcher
-            .violations
-            .as_slice()
-            .iter()
-            .find(|violation| is_irrefutable(violation))?;
+        let violation =
+            self.dispatcher.violations.groups.iter().find(|violation| is_irrefutable(violation))?;
         if !self.caveats(&TraceConditions::default()).is_empty() {
             return None;
         }
+        let times = violation.earliest.evidence.iter().map(|fact| fact.event_ref.mono_ns);
         Some(RaftAlarm {
             rule: violation.rule.id(),
-            message: violation.message.clone(),
-            mono_ns: violation
-                .evidence
-                .iter()
-                .map(|fact| fact.event_ref.mono_ns)
-                .max()
-                .unwrap_or(0),
+            message: violation.earliest.message.clone(),
+            mono_ns: times.max().unwrap_or(0),
         })
     }
 }

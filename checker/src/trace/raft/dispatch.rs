@@ -100,16 +100,17 @@ impl RuleDispatcher {
         self.recent.push(node, event);
         if self.is_capturing {
             self.is_capturing = false;
-            for violation in self.violations.as_mut_slice() {
-                self.is_capturing |= violation.nearby_events.capture(node, event);
+            for violation in &mut self.violations.groups {
+                self.is_capturing |= violation.earliest.nearby_events.capture(node, event);
             }
         }
+        let n_known = self.violations.groups.len();
         self.end_replay(node, event_ref, &event.kind, names);
         self.dispatch(node, event_ref, &event.kind, names);
-        if self.violations.n_new > 0 {
+        if self.violations.groups.len() > n_known {
             let nearby = self.recent.start_capture();
-            for violation in self.violations.take_new() {
-                violation.nearby_events = nearby.clone();
+            for violation in &mut self.violations.groups[n_known..] {
+                violation.earliest.nearby_events = nearby.clone();
             }
             self.is_capturing = true;
         }

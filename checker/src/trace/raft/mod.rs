@@ -364,8 +364,7 @@ impl RaftRules {
             .clocks
             .unreliable_clocks()
             .fold(0, |nodes, (node, _)| nodes | context::node_bit(node));
-        let mut recorded: Vec<&RaftViolation> =
-            self.dispatcher.violations.as_slice().iter().collect();
+        let mut recorded: Vec<&RaftViolation> = self.dispatcher.violations.groups.iter().collect();
         recorded.retain(|violation| {
             violation.assumptions.complete_traces & incomplete == 0
                 && violation.assumptions.comparable_clocks & unreliable_clocks == 0
@@ -389,7 +388,7 @@ impl RaftRules {
     ) -> TraceViolation {
         let nodes = &self.dispatcher.nodes;
         let rule = std::iter::once(violation.rule.statement().to_owned());
-        let facts = violation.evidence.iter().map(|fact| {
+        let facts = violation.earliest.evidence.iter().map(|fact| {
             let node = &nodes[usize::from(fact.event_ref.node)].name;
             evidence_line(
                 node,
@@ -406,10 +405,10 @@ impl RaftRules {
             } else {
                 PropertyKind::Safety
             },
-            message: violation.message.clone(),
+            message: violation.earliest.message.clone(),
             evidence: rule.chain(facts).chain(repeat_count_line(n_total)).collect(),
             neighbourhood: Some(neighbours::build_neighbourhood(
-                violation,
+                &violation.earliest,
                 nodes,
                 &self.names,
                 origin_ns,

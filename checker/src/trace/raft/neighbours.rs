@@ -7,7 +7,7 @@ use super::describe;
 use super::event::{RaftEventKind, RaftTraceEvent};
 use super::names::RaftNameInterner;
 use super::node::TracedNode;
-use super::violation::{EventEvidence, RaftEventRef, RaftViolation, TraceNodeIndex};
+use super::violation::{EventEvidence, RaftEventRef, RaftViolationDetails, TraceNodeIndex};
 use crate::sorting::LightSort as _;
 use crate::trace::neighbourhood::{NeighbourEvent, NeighbourMessage, Neighbourhood, NodeLane};
 
@@ -72,7 +72,7 @@ impl NearbyEvents {
 
 /// Builds the diagram data from the events captured around `violation`.
 pub(super) fn build_neighbourhood(
-    violation: &RaftViolation,
+    violation: &RaftViolationDetails,
     nodes: &[TracedNode],
     names: &RaftNameInterner,
     origin_ns: u64,

@@ -2,6 +2,7 @@
 //! with their evidence, and repeats are only counted.
 
 use super::neighbours::NearbyEvents;
+use crate::trace::violations::{ViolationCollector, ViolationGroup};
 
 /// Index of a node in the list of nodes, which is sorted by name.
 pub(super) type TraceNodeIndex = usize;
@@ -171,28 +172,21 @@ pub(super) struct TraceAssumptions {
 }
 
 /// A recorded violation of a Raft trace rule.
+pub(super) type RaftViolation =
+    ViolationGroup<RaftTraceRule, TraceAssumptions, RaftViolationDetails>;
+
+/// The description of a Raft violation and the events around it.
 #[derive(Debug, Clone)]
-pub(super) struct RaftViolation {
-    pub(super) rule: RaftTraceRule,
+pub(super) struct RaftViolationDetails {
     /// Description of the violation: one sentence, lower case, without a full stop.
     pub(super) message: String,
     pub(super) evidence: Vec<EventEvidence>,
-    pub(super) assumptions: TraceAssumptions,
     pub(super) nearby_events: NearbyEvents,
-    /// Total number of violations of this rule under the same assumptions.
-    pub(super) n_total: u64,
 }
-
-/// Maximum number of violations kept per rule, each with different assumptions.
-const KEPT_MAX: usize = 8;
 
 /// Collector for the violations of all Raft rules.
-#[derive(Debug, Clone, Default)]
-pub(super) struct RaftViolations {
-    kept: Vec<RaftViolation>,
-    /// Number of violations at the end of `kept` whose nearby events are not captured yet.
-    pub(super) n_new: usize,
-}
+pub(super) type RaftViolations =
+    ViolationCollector<RaftTraceRule, TraceAssumptions, RaftViolationDetails>;
 
 /// A violation's message and evidence.
 pub(super) type RaftViolationText = (String, Vec<EventEvidence>);
@@ -228,42 +222,10 @@ impl RaftViolations {
         assumptions: TraceAssumptions,
         describe: impl FnOnce() -> RaftViolationText,
     ) {
-        if let Some(known) = self
-            .kept
-            .iter_mut()
-            .find(|violation| violation.rule == rule && violation.assumptions == assumptions)
-        {
-            known.n_total += 1;
-            return;
-        }
-        if self.kept.iter().filter(|violation| violation.rule == rule).count() >= KEPT_MAX {
-            return;
-        }
-        let (message, evidence) = describe();
-        self.kept.push(RaftViolation {
-            rule,
-            message,
-            evidence,
-            assumptions,
-            nearby_events: NearbyEvents::default(),
-            n_total: 1,
+        // Raft events are not checked in clock order. Equal times keep the first violation found.
+        self.record(rule, assumptions, 0, || {
+            let (message, evidence) = describe();
+            RaftViolationDetails { message, evidence, nearby_events: NearbyEvents::default() }
         });
-        self.n_new += 1;
-    }
-
-    /// Returns the violations added since the previous call.
-    pub(super) fn take_new(&mut self) -> &mut [RaftViolation] {
-        let n_new = std::mem::take(&mut self.n_new);
-        let begin = self.kept.len() - n_new;
-        &mut self.kept[begin..]
-    }
-
-    /// Returns the kept violations in the order in which they were found.
-    pub(super) fn as_slice(&self) -> &[RaftViolation] {
-        &self.kept
-    }
-
-    pub(super) fn as_mut_slice(&mut self) -> &mut [RaftViolation] {
-        &mut self.kept
     }
 }
