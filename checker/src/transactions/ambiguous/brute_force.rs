@@ -19,18 +19,16 @@ use crate::transactions::level::{Isolation, IsolationLevel, OrderConstraint};
 pub(super) const TRANSACTIONS_MAX: usize = 6;
 
 /// Returns whether `level` holds for a few transactions that only read, write and append unique
-/// values. Initial values are inferred by [`states`], and timestamps are treated as exact.
+/// values. Initial values are inferred by [`states`].
 pub(in crate::transactions) fn holds_by_definition(
     all: &TxnHistory,
     level: IsolationLevel,
 ) -> bool {
-    let mut all = all.clone();
-    all.clock_error_ns = 0;
-    let first = states(&all).into_iter().map(|(key, start)| {
+    let first = states(all).into_iter().map(|(key, start)| {
         (key, start.value.map_or_else(|| list_state(&start.list), TxnKeyState::Value))
     });
-    let script = ExtendedOps { initial_states: first.collect(), ..ExtendedOps::from_history(&all) };
-    level_holds(&all, &script, level, &mut StepBudget::unlimited()) == Some(true)
+    let script = ExtendedOps { initial_states: first.collect(), ..ExtendedOps::from_history(all) };
+    level_holds(all, &script, level, &mut StepBudget::unlimited()) == Some(true)
 }
 
 /// Returns whether `level` holds, or `None` if the budget runs out.

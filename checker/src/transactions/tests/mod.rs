@@ -9,6 +9,7 @@ mod duplicates;
 mod known_answers;
 mod notation;
 mod operations;
+mod proofs;
 mod random;
 pub(super) mod reference;
 mod sessions;

@@ -150,3 +150,19 @@ fn every_level_agrees_with_its_definition() {
         }
     }
 }
+
+#[test]
+fn results_and_proofs_agree_with_the_definition_under_a_clock_error() {
+    for seed in 0..500 {
+        let (mut history, text) = random_history(seed);
+        history.clock_error_ns = 1 << (seed % 5);
+        let report = IsolationReport::check(&history, &Options::default()).unwrap();
+        for level in IsolationLevel::all() {
+            let expected = holds_by_definition(&history, level);
+            assert_eq!(report.holds(level), Some(expected), "seed {seed}, {level}\n{text:#?}");
+        }
+        for proof in report.proofs() {
+            assert!(replay(&history, &proof).is_ok(), "seed {seed}: {proof:?}\n{text:#?}");
+        }
+    }
+}
