@@ -359,10 +359,12 @@ impl<'r> ProofReplay<'r> {
         let is_in_order = |first: u32, second: u32| position(first) < position(second);
         for key in (0..facts.keys.len() as u32).map(TxnKey) {
             let is_read = facts.keys[key.0 as usize].is_inferred;
-            let versions =
-                facts.ordered_versions(key).iter().chain(facts.unordered_versions(key).first());
-            let writers: Vec<u32> = versions.filter_map(|&version| facts.writer(version)).collect();
-            if !is_read && !writers.is_sorted_by(|one, other| is_in_order(*one, *other)) {
+            let writer = |version: &u32| facts.writer(*version);
+            let writers: Vec<u32> = facts.ordered_versions(key).iter().filter_map(writer).collect();
+            let mut unordered = facts.unordered_versions(key).iter().filter_map(writer);
+            let is_ordered = writers.is_sorted_by(|one, other| is_in_order(*one, *other))
+                && writers.last().is_none_or(|last| unordered.all(|next| is_in_order(*last, next)));
+            if !is_read && !is_ordered {
                 return Err(InvalidLevelProof(
                     "the proof orders writes differently from the order that reads observed"
                         .to_owned(),

@@ -34,3 +34,20 @@ fn a_retried_append_and_a_clock_error_do_not_add_up_to_a_violation() {
         assert_eq!(report.holds(level) == Some(false), is_violated, "{clock_error_ns} ns");
     }
 }
+
+/// The second transaction precedes the third on `y`. On `x` it follows it, as an unread append.
+#[test]
+fn every_unread_append_must_follow_the_observed_ones() {
+    let history = parse_transactions(&[
+        "0 1-9 ok: a x 1",
+        "1 2-9 ok: a x 2; a y 1",
+        "2 3-9 ok: a x 3; a y 2",
+        "3 4-9 ok: r x 3,; r y 1,2",
+    ]);
+    let report = IsolationReport::check(&history, &Options::default()).unwrap();
+    for level in ["pl-1", "read-committed"] {
+        assert_eq!(report.holds(level.parse().unwrap()), Some(false), "{level}");
+        let forged = LevelProof::Holds { level: level.to_owned(), order: vec![1, 2, 0, 3] };
+        assert!(replay(&history, &forged).is_err(), "{level}");
+    }
+}
