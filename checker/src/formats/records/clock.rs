@@ -133,7 +133,7 @@ fn parse_duration_ns(text: &str) -> Option<i128> {
         _ => return None,
     };
     match parse_decimal(text[..end].trim_end())? {
-        RawTimestamp::Number(billionths) => Some(billionths * unit_ns / BILLION),
+        RawTimestamp::Number(billionths) => Some(billionths.checked_mul(unit_ns)? / BILLION),
         _ => None,
     }
 }
@@ -255,7 +255,7 @@ impl TimeScale {
             unit_ns /= 10;
         }
         let first = numbers.min().unwrap_or_default();
-        TimeScale { unit_ns, first_ns: (first * unit_ns / BILLION).min(0) }
+        TimeScale { unit_ns, first_ns: (first.saturating_mul(unit_ns) / BILLION).min(0) }
     }
 
     /// Returns whether the numbers are interpreted as nanoseconds.
@@ -300,6 +300,21 @@ mod tests {
         {
             assert_eq!(RawTimestamp::parse(none), None, "{none}");
         }
+    }
+
+    #[test]
+    fn a_duration_that_overflows_is_not_a_timestamp() {
+        for text in
+            ["10000000000000000000000s", "-10000000000000000000000s", "1000000000000000000000000ms"]
+        {
+            assert_eq!(RawTimestamp::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_negative_time_that_overflows_is_out_of_range() {
+        let time = -(10_i128.pow(22)) * BILLION;
+        assert_eq!(TimeScale::infer("time_s", [time, 0].into_iter()).to_ns(time), None);
     }
 
     #[test]
