@@ -263,6 +263,16 @@ fn invalid_edn_is_rejected_with_line_column_and_operation() {
 }
 
 #[test]
+fn an_escape_with_a_non_octal_digit_is_rejected() {
+    for escape in [r"\8", r"\9"] {
+        let error =
+            read_error(&format!(r#"{{:process 0 :type :invoke :f :write :value "{escape}"}}"#));
+        assert!(error.ends_with(&format!("`{escape}` is not a valid escape sequence")), "{error}");
+    }
+    assert_eq!(edn_to_json(r#""\618""#), r#""18""#);
+}
+
+#[test]
 fn the_complete_part_of_a_truncated_file_is_read() {
     let expected = describe_operations(&import(&OPERATIONS[..3].join("\n")));
     for whole in [

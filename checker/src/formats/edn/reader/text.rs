@@ -63,7 +63,7 @@ impl<R: BufRead> EdnReader<R> {
         let Some(byte) = self.peek()? else {
             return Err(self.unclosed_string_error(start));
         };
-        if byte.is_ascii_digit() {
+        if matches!(byte, b'0'..=b'7') {
             return self.read_octal_escape();
         }
         self.bump(byte)?;
