@@ -160,7 +160,7 @@ fn random_action(
             SoundnessAction::Elements(set_members(state))
         }
         OracleObjectKind::Set if shape.is_simple => {
-            SoundnessAction::Insert(if half { few } else { fresh })
+            SoundnessAction::Insert(if rng.random_ratio(1, 2) { few } else { fresh })
         }
         OracleObjectKind::Set => match rng.random_range(0..9) {
             0 => SoundnessAction::Elements(set_members(state)),
